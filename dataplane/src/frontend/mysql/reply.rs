@@ -9,15 +9,19 @@ use quorumsql_wire::mysql::column::{
 };
 use quorumsql_wire::mysql::command::refusal;
 use quorumsql_wire::mysql::params::Value;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, PacketWriter, Status};
+use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 
 use super::MysqlCore;
 use super::input::packet::CommandPacket;
 use super::login::users::locked;
 use super::observe::log::log_error;
+use super::obstacle::ClientError;
+use super::session::ClientSide;
 use super::state::SessionState;
 use crate::frontend::drive::Next;
-use crate::worker::session::SessionEntry;
+
+/// The sequence id of the answer to a command that the client has yet to send.
+pub(crate) const NEXT_ANSWER: u8 = 1;
 
 /// How rows are written: for COM_QUERY, or for COM_STMT_EXECUTE.
 #[derive(Clone, Copy)]
@@ -40,7 +44,7 @@ pub(crate) fn send_packets(
 }
 
 /// The column of a function that returns an integer.
-pub(crate) fn number(name: &str) -> Column {
+pub(crate) fn number_column(name: &str) -> Column {
     Column {
         flags: flag::NOT_NULL | flag::BINARY,
         ..Column::integer(name)
@@ -62,16 +66,26 @@ fn status_of(state: &SessionState) -> Status {
 
 /// Writes the answers that a session gives itself, and updates the session's counts and logs.
 pub(crate) struct Reply<'a> {
-    pub(crate) link: &'a mut Link,
-    pub(crate) state: &'a mut SessionState,
-    pub(crate) capabilities: Capabilities,
-    pub(crate) core: &'a MysqlCore,
-    pub(crate) entry: &'a SessionEntry,
+    client: &'a mut ClientSide,
+    core: &'a MysqlCore,
+    state: &'a mut SessionState,
 }
 
-impl Reply<'_> {
+impl<'a> Reply<'a> {
+    pub(crate) fn new(
+        client: &'a mut ClientSide,
+        core: &'a MysqlCore,
+        state: &'a mut SessionState,
+    ) -> Self {
+        Self {
+            client,
+            core,
+            state,
+        }
+    }
+
     fn send(&mut self, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Next {
-        let sent = send_packets(self.link, sequence, fill);
+        let sent = send_packets(&mut self.client.link, sequence, fill);
         self.core.stats().bytes_sent.add(sent as u64);
         Next::Wait
     }
@@ -92,7 +106,7 @@ impl Reply<'_> {
     /// Sends EOF, or OK with 0xFE to a client with DEPRECATE_EOF.
     pub(crate) fn eof(&mut self, sequence: u8) -> Next {
         self.state.counts.note_no_count();
-        let capabilities = self.capabilities;
+        let capabilities = self.client.capabilities;
         let status = status_of(self.state);
         self.send(sequence, |packets| {
             End {
@@ -112,10 +126,21 @@ impl Reply<'_> {
         let sender = Sender::Node(message.error);
         let err = ErrPacket::new(message);
         self.core
-            .log(self.entry)
+            .log(&self.client.entry)
             .note_client_error(sender, &err.code, &err.message);
-        log_error(&self.entry.log, || Some(err.clone()));
+        log_error(&self.client.entry.log, || Some(err.clone()));
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
+    }
+
+    #[cold]
+    pub(crate) fn refusal(&mut self, sequence: u8, error: ClientError) -> Next {
+        match error {
+            ClientError::Node(error) => self.error(sequence, error),
+            ClientError::Server(payload) => self.payload(sequence, &payload),
+            ClientError::ServerLogin(payload) => {
+                self.payload_of(Sender::ServerLogin, sequence, &payload)
+            }
+        }
     }
 
     /// Sends a payload unchanged, such as a server's error.
@@ -124,13 +149,13 @@ impl Reply<'_> {
     }
 
     /// Sends a payload unchanged. If it is an error, it counts as one of `sender`.
-    pub(crate) fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
+    fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
         if let Ok(err) = ErrPacket::decode(payload) {
             self.state.counts.note_no_count();
             self.core
-                .log(self.entry)
+                .log(&self.client.entry)
                 .note_client_error(sender, &err.code, &err.message);
-            log_error(&self.entry.log, || Some(err));
+            log_error(&self.client.entry.log, || Some(err));
         }
         self.send(sequence, |packets| packets.payload(payload))
     }
@@ -153,14 +178,14 @@ impl Reply<'_> {
         columns: &[Column; N],
         rows: &[[Option<String>; N]],
     ) -> Next {
-        let capabilities = self.capabilities;
+        let capabilities = self.client.capabilities;
         let status = status_of(self.state);
         self.state.counts.note_no_count();
         let counts = RowCounts {
             affected: 0,
             sent: rows.len() as u64,
         };
-        self.entry.log.with(|trace| trace.stop(counts));
+        self.client.entry.log.with(|trace| trace.stop(counts));
         self.send(sequence, |packets| {
             write_columns(columns, capabilities, status, packets);
             for row in rows {
@@ -188,7 +213,7 @@ impl Reply<'_> {
     #[cold]
     pub(crate) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
         self.state.counts.note_no_count();
-        let capabilities = self.capabilities;
+        let capabilities = self.client.capabilities;
         let end = End {
             status: status_of(self.state),
             warnings: 0,
@@ -237,8 +262,8 @@ impl Reply<'_> {
     #[cold]
     pub(crate) fn end_outside_schema(&mut self, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
-        tracing::warn!(client = %self.link.peer_addr(), "session ends: {text}");
-        let _told = self.refuse_schema(1, schema);
+        tracing::warn!(client = %self.client.link.peer_addr(), "session ends: {text}");
+        let _told = self.refuse_schema(NEXT_ANSWER, schema);
         Next::End
     }
 }

@@ -8,21 +8,24 @@ use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
-use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::fence::UNSEEN_WRITES;
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, StatementTraits, Writes};
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Basis, CodeEffects};
+use quorumsql_servers::sharing::View;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Unsupported,
+    Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Transaction,
 };
 
+use super::MysqlCore;
 use super::input::packet::CommandPacket;
 use super::observe::mirror::Mirrored;
-use super::send::nearest::StandIn;
+use super::plan::sharing::Verdict;
+use super::send::nearest::NearestForm;
 use super::send::statements::Statements;
-use crate::session::parts::{self, Admission, Attempts, Cache, Route};
+use super::state::SessionState;
+use crate::session::parts::{self, Admission, Attempts, Cache, Commits, Log, Route};
 
 /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
 pub(crate) const EXECUTE_FLAGS: usize = 5;
@@ -43,20 +46,8 @@ pub(crate) struct Request {
     pub(crate) started: Option<u64>,
     /// A drain has let the request begin its transaction.
     pub(crate) has_passed: bool,
-    pub(crate) is_judged: bool,
-    pub(crate) basis: Basis,
-    /// A verdict that has not come yet may pin the session.
-    pub(crate) may_pin: bool,
-    /// Why stored code pins the session after this request.
-    pub(crate) pin: Option<Pin>,
-    /// The statement calls a routine that may write.
-    pub(crate) calls_write: bool,
-    /// The effects of the stored code that the request may run.
-    pub(crate) code: CodeEffects,
-    /// The part that has kept the index from answering a statement with `DISTANCE()`.
-    pub(crate) unsupported: Option<Unsupported>,
-    /// What the server gets in place of a prepared statement with `DISTANCE()`.
-    pub(crate) stand_in: Option<StandIn>,
+    pub(crate) verdict: Verdict,
+    pub(crate) nearest: NearestForm,
     pub(crate) route: Route,
     pub(crate) attempts: Attempts,
     pub(crate) proof: parts::ProofWait,
@@ -100,8 +91,15 @@ impl Request {
         }
     }
 
+    /// The changes of a SET that the session answers itself, because the hostgroup ignores them.
+    #[inline]
+    pub(crate) fn ignored_changes(&self) -> Option<&SettingChanges> {
+        self.changes()
+            .filter(|changes| self.hostgroup_ignores(changes))
+    }
+
     /// Whether a SET changes only variables in the hostgroup's `ignore_session_variables`.
-    pub(crate) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
+    fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
         let hostgroups = &self.config.mysql.hostgroups;
         let Some(setup) = &hostgroups.of(self.route.hostgroup()).setup else {
             return false;
@@ -130,7 +128,7 @@ impl Request {
     /// Whether the session is pinned afterwards, or a check may find that it is.
     #[inline]
     pub(crate) fn may_leave_state(&self) -> bool {
-        self.pin.is_some() || !self.code.suspects.is_empty()
+        self.verdict.pin().is_some() || !self.verdict.code().suspects.is_empty()
     }
 
     /// Whether warnings or an error keep the connection for the session's next statement.
@@ -150,28 +148,30 @@ impl Request {
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
     /// that another client left on the connection. See `Counts::has_own_count`.
     pub(crate) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
-        let may_read = self.pin.is_some()
-            || self.code.suspects.has_dynamic_sql()
-            || self.code.earlier.row_count
-            || self.may_pin && !self.facts.needs_row_count;
+        let may_read = self.verdict.pin().is_some()
+            || self.verdict.code().suspects.has_dynamic_sql()
+            || self.verdict.code().earlier.row_count
+            || self.verdict.may_pin() && !self.facts.needs_row_count;
         // The routine may be after the count of the session's last write.
         let keeps_count = has_own_count && (self.traits.is_opaque() || self.needs_row_count());
-        !self.on_held && may_read && !keeps_count
-            || self.has_lost(Effects::PREPARE_TEXT)
+        let runs_unjudged_text = self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
-            || self.has_lost(Effects::AMBIGUOUS)
+            || self.has_lost(Effects::AMBIGUOUS);
+        !self.on_held && may_read && !keeps_count || runs_unjudged_text
     }
 
     /// Whether the text, or stored code that it runs, reads the `ROW_COUNT()` of an earlier text.
     #[inline]
     pub(crate) fn needs_row_count(&self) -> bool {
-        self.facts.needs_row_count || self.code.earlier.row_count && self.facts.statements == 1
+        self.facts.needs_row_count
+            || self.verdict.code().earlier.row_count && self.facts.statements == 1
     }
 
     /// Like [`Self::needs_row_count`], for `FOUND_ROWS()`.
     #[inline]
     pub(crate) fn needs_found_rows(&self) -> bool {
-        self.facts.needs_select || self.code.earlier.found_rows && self.facts.statements == 1
+        self.facts.needs_select
+            || self.verdict.code().earlier.found_rows && self.facts.statements == 1
     }
 
     /// Whether the request has `effect`, which reads state of an earlier statement, but does not
@@ -192,6 +192,71 @@ impl Request {
     /// The failure after which the request's statement may run again, if there is one.
     pub(crate) fn retry_after(&self) -> Option<Failure> {
         parts::retry_after(Protocol::Mysql, self.traits.class, self.traits.effects)
+    }
+
+    /// Whether the request is safe to run twice. With autocommit off, a read begins a transaction.
+    #[inline]
+    pub(crate) fn is_harmless(&self, autocommit: bool) -> bool {
+        self.retry_after() == Some(Failure::Lost) && (autocommit || !self.is_plain_read())
+            || matches!(self.command, ServerCommand::Prepare { .. })
+    }
+
+    /// Whether the server may commit something while the request runs.
+    pub(crate) fn may_commit(&self, session: &SessionState) -> bool {
+        let in_transaction = session.affinity.pins.in_transaction() || !session.settings.autocommit;
+        let may_write = self.command.runs()
+            && session.affinity.writes != Writes::No
+            && !self.traits.only_reads();
+        let commits = if !may_write {
+            Commits::Never
+        } else if self.traits.cannot_commit() {
+            Commits::WithoutTransaction
+        } else {
+            Commits::Always
+        };
+        commits.is_possible(in_transaction)
+    }
+
+    /// Whether the request's success may tell the client that a write is stored.
+    pub(crate) fn may_confirm_write(&self, session: &SessionState) -> bool {
+        let ends_nothing = matches!(
+            self.traits.class,
+            StatementClass::Transaction(Transaction::Begin { .. } | Transaction::Rollback)
+        ) && !session.affinity.pins.in_transaction();
+        session.affinity.writes > Writes::Nominal && self.may_commit(session) && !ends_nothing
+    }
+
+    /// Whether the request itself may change data.
+    pub(crate) fn may_change_data(&self) -> bool {
+        let is_harmless = self.traits.class.changes_no_data() || self.facts.is_harmless_mix;
+        !is_harmless || self.traits.effects.intersects(UNSEEN_WRITES)
+    }
+
+    /// Counts a request that has not run. Its time does not count for its class.
+    pub(crate) fn count_unsent(&mut self, log: Log<'_>) {
+        let statement = (&*self.facts, self.admission.class());
+        log.count_local(&self.config, statement, self.started.take());
+    }
+
+    /// The catalog by which the request is judged.
+    #[inline]
+    pub(crate) fn view(&self, core: &MysqlCore) -> Option<Rc<View>> {
+        core.view(&self.config.mysql, self.route.hostgroup())
+    }
+
+    /// Updates whether the open transaction has written, after a request that may have written.
+    pub(crate) fn note_write(&self, affinity: &mut ConnectionAffinity) {
+        let sent = self.traits;
+        if self.command.runs() {
+            let has_written = affinity.writes == Writes::Certain && !sent.ends_transaction()
+                || self.facts.writes
+                || sent.class == StatementClass::Call;
+            affinity.writes = if has_written && affinity.pins.in_transaction() {
+                Writes::Certain
+            } else {
+                affinity.writes.min(Writes::Possible)
+            };
+        }
     }
 
     /// Whether the request is a read without side effects.

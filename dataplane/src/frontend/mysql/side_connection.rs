@@ -15,6 +15,10 @@ use crate::session::parts::{CommitWatch, ServerAccount};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 
+/// The most KILL QUERY commands sent for one statement. One may fail, but each needs a connection
+/// of its own.
+pub(crate) const KILLS: usize = 3;
+
 /// The target of a KILL on a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum KillTarget {
@@ -62,6 +66,16 @@ impl ServerAccount<Mysql> {
             }
             Ok(())
         })
+    }
+
+    /// A function that kills a connection whose discarded reads take too long.
+    pub(crate) fn killer(
+        &self,
+        ctx: &Rc<WorkerContext>,
+    ) -> impl FnOnce(&PooledConnection<Mysql>) + use<> {
+        let ctx = Rc::clone(ctx);
+        let account = self.clone();
+        move |victim| drop(account.kill(&ctx, victim, KillTarget::Connection, None))
     }
 
     /// Asks a server whether its writes stall because a replica does not acknowledge them, unless

@@ -4,17 +4,16 @@
 //! users' default hostgroups. Drivers such as PyMySQL send no SET if that flag suits them. The
 //! session's first connection to a primary then confirms the value, or corrects it.
 
-use std::ops::ControlFlow::{self, Break, Continue};
-
 use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::mysql::settings::Settings;
 use quorumsql_servers::backend::mysql::{Backend, DefaultAutocommit, Mysql};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Status;
 
-use crate::frontend::drive::Next;
-use crate::frontend::mysql::MysqlSession;
+use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::obstacle::Obstacle;
 use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::state::SessionState;
 
 /// The `autocommit` with which a session begins, and whether a server has confirmed it.
 #[derive(Clone, Copy)]
@@ -92,43 +91,43 @@ impl FirstAutocommit {
     }
 }
 
-impl MysqlSession {
-    /// Decides what becomes of a request for which [`SessionState::expects_other_autocommit`] holds.
-    #[cold]
-    pub(crate) fn follow_autocommit(
-        &mut self,
-        server: PooledConnection<Mysql>,
-        request: Request,
-    ) -> ControlFlow<Next, (PooledConnection<Mysql>, Request)> {
-        if !is_primary(&server, &request) {
-            // A transaction that began on a reader could not write, so the primary decides.
-            return if request.route.read().may_rerun {
-                Break(self.prepare_on_writer(server, request))
-            } else {
-                Continue((server, request))
-            };
-        }
-        let DefaultAutocommit { global, at_login } = server.state.default_autocommit();
-        if global == self.state.settings.autocommit {
-            // The server's `init_connect` has changed the value after its own greeting, too.
-            self.state.settings.autocommit = at_login;
-            return Continue((server, request));
-        }
-        // The greeting was wrong. A client that has believed it needs one value, and a client that
-        // relies on the server's default needs the other.
-        (self.core.ctx.dialer.versions).note_autocommit(server.address(), global);
-        let depends_on_it = request.command.runs()
-            && !request.traits.only_reads()
-            && !request.facts.begins_or_sets
-            && !request.facts.ends
-            && !self.state.is_in_transaction();
-        if depends_on_it {
-            return Break(self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, NodeError::AutocommitChanged)
-            }));
-        }
-        Continue((server, request))
+/// Decides what becomes of a request for which [`FirstAutocommit::differs_on`] holds.
+#[cold]
+pub(crate) fn follow(
+    state: &mut SessionState,
+    core: &MysqlCore,
+    server: &PooledConnection<Mysql>,
+    request: &Request,
+) -> Result<(), Obstacle> {
+    if !is_primary(server, request) {
+        // A transaction that began on a reader could not write, so the primary decides.
+        return if request.route.read().may_rerun {
+            Err(Obstacle::UnfitReader)
+        } else {
+            Ok(())
+        };
     }
+    let DefaultAutocommit { global, at_login } = server.state.default_autocommit();
+    if global == state.settings.autocommit {
+        // The server's `init_connect` has changed the value after its own greeting, too.
+        state.settings.autocommit = at_login;
+        return Ok(());
+    }
+    // The greeting was wrong. A client that has believed it needs one value, and a client that
+    // relies on the server's default needs the other.
+    core.ctx
+        .dialer
+        .versions
+        .note_autocommit(server.address(), global);
+    let depends_on_it = request.command.runs()
+        && !request.traits.only_reads()
+        && !request.facts.begins_or_sets
+        && !request.facts.ends
+        && !state.is_in_transaction();
+    if depends_on_it {
+        return Err(Obstacle::refused(NodeError::AutocommitChanged));
+    }
+    Ok(())
 }
 
 fn is_primary(server: &PooledConnection<Mysql>, request: &Request) -> bool {

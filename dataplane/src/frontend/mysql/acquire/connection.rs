@@ -1,223 +1,115 @@
-//! Keeps a session's server connection between statements, and gives it back clean.
-//!
-//! The session's pins decide whether the connection is kept.
+//! The server connection that a session keeps between its commands. The session's pins decide whether
+//! it is kept.
 
-use quorumsql_config::Protocol;
-use quorumsql_io::TICK;
-use quorumsql_servers::backend::STOP_LIMIT;
-use quorumsql_servers::backend::mysql::call::BrokenBackend;
-use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
-use quorumsql_servers::pins::mysql::{InsertId, SelectCount};
-use quorumsql_servers::pool::{Dialect as _, PooledConnection};
-use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_config::HostgroupId;
+use quorumsql_io::{TICK, Ticker};
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pool::PooledConnection;
 
-use crate::frontend::drive::Next;
-use crate::frontend::mysql::answer::warnings::Warnings;
+use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::state::SessionState;
-use crate::frontend::mysql::{MysqlCore, MysqlSession, RESET_LIMIT, Task};
 use crate::worker::WorkerContext;
-use crate::worker::session::{SessionEntry, Signal};
 
-impl MysqlSession {
-    /// Keeps the connection if a pin is left, and otherwise gives it back.
-    pub(crate) fn keep_or_release(&mut self, server: PooledConnection<Mysql>) -> Next {
-        if !server.state.kills.is_empty() {
-            return self.start_dialogue(Task::GiveBack(server));
-        }
-        let affinity = &mut self.state.affinity;
-        affinity.tickets.retain(affinity.pins);
-        if affinity.pins.is_empty() {
-            return self.release(server);
-        }
-        let ctx = &self.core.ctx;
-        let config = ctx.config();
-        let variables = &config.mysql.variables;
-        let limit = variables.auto_increment_delay_multiplex_timeout;
+/// The connection that a session keeps between commands, if any. `SessionState::affinity` has the
+/// reasons.
+#[derive(Default)]
+pub(crate) struct HeldServer {
+    connection: Option<PooledConnection<Mysql>>,
+    /// The tick at which the connection returns to the pool, if only soft pins keep it.
+    kept_until: u64,
+}
+
+impl HeldServer {
+    #[inline]
+    pub(crate) fn get(&self) -> Option<&PooledConnection<Mysql>> {
+        self.connection.as_ref()
+    }
+
+    pub(crate) fn get_mut(&mut self) -> Option<&mut PooledConnection<Mysql>> {
+        self.connection.as_mut()
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.connection.is_none()
+    }
+
+    #[inline]
+    pub(crate) fn hostgroup(&self) -> Option<HostgroupId> {
+        self.get().map(PooledConnection::hostgroup)
+    }
+
+    #[inline]
+    pub(crate) fn take(&mut self) -> Option<PooledConnection<Mysql>> {
+        self.connection.take()
+    }
+
+    pub(crate) fn take_if(
+        &mut self,
+        is_wanted: impl FnOnce(&mut PooledConnection<Mysql>) -> bool,
+    ) -> Option<PooledConnection<Mysql>> {
+        self.connection.take_if(is_wanted)
+    }
+
+    /// Holds `server` without renewing the time of the soft pins.
+    #[inline]
+    pub(crate) fn put(&mut self, server: PooledConnection<Mysql>) {
+        debug_assert!(
+            server.state.kills.is_empty(),
+            "a KILL QUERY on its way would hit the next statement"
+        );
+        self.connection = Some(server);
+    }
+
+    /// Holds `server` after a command, which renews the time of the soft pins.
+    #[inline]
+    pub(super) fn keep(&mut self, server: PooledConnection<Mysql>, ctx: &WorkerContext) {
+        let limit = (ctx.config().mysql.variables).auto_increment_delay_multiplex_timeout;
         self.kept_until = match u64::try_from(limit.as_millis().div_ceil(TICK.as_millis())) {
             Ok(0) | Err(_) => u64::MAX,
             Ok(ticks) => ctx.ticker().now().saturating_add(ticks),
         };
-        self.held = Some(server);
-        // A busy session never reaches its idle deadline.
-        if self.may_exempt() {
-            self.exempt_if_wanted();
-        }
-        Next::Wait
+        self.put(server);
     }
 
-    /// Gives back a connection that no pin keeps.
-    pub(crate) fn release(&mut self, server: PooledConnection<Mysql>) -> Next {
-        if server.state.traces != Leftovers::Nothing
-            || self.state.affinity.count == SelectCount::Unreported
-        {
-            return self.start_dialogue(Task::GiveBack(server));
-        }
-        self.core.release(server);
-        Next::Wait
+    /// Holds `server` for a check that is due at once.
+    pub(crate) fn keep_for_check(&mut self, server: PooledConnection<Mysql>) {
+        self.kept_until = 0;
+        self.put(server);
     }
 
-    /// Like [`Self::release`], for a connection that needs commands first. A connection that does
-    /// not answer is closed.
-    pub(crate) async fn give_back(&mut self, mut server: PooledConnection<Mysql>) -> Next {
-        if !server.state.kills.is_empty() {
-            if !outlives_kills(&self.core.ctx, &mut server).await {
-                // Close the connection, or the KILL could hit its next statement.
-                return self.lose_held();
-            }
-            return self.keep_or_release(server);
-        }
-        if self
-            .state
-            .take_traces(&self.core, &self.entry, &mut server)
-            .await
-        {
-            self.core.release(server);
-        } else {
-            // The request that waits for this connection's return may count as a write already.
-            self.state.affinity.writes = self.forget_connection().writes;
-        }
-        Next::Wait
+    /// Whether the time of the soft pins is over.
+    pub(super) fn is_overdue(&self, ticker: &Ticker) -> bool {
+        ticker.now() >= self.kept_until
     }
 
-    /// Ends the session on the server, for COM_RESET_CONNECTION and COM_CHANGE_USER. Their OK tells
-    /// the client that its transaction and locks are gone. A server frees the locks of a closed
-    /// connection only after a delay, so even a connection that will be closed is reset first.
-    pub(crate) async fn end_server_session(&mut self) {
-        let may_have_locks = self.state.affinity.pins.is_hard() || self.entry.is_fast_forward();
-        let will_be_closed = |held: &mut PooledConnection<Mysql>| {
-            may_have_locks && !(held.is_current() && held.may_be_reset_for_others())
-        };
-        if let Some(mut held) = self.held.take_if(will_be_closed) {
-            let reset = Box::pin(held.call(ResponseKind::Simple, &[byte::RESET_CONNECTION]));
-            if let Ok(Ok(_)) = self.core.ctx.ticker().guard(RESET_LIMIT, reset).await {
-                held.link.send_bytes(Mysql::quit_message());
-            }
-        }
-        self.give_up_connection().await;
-        // From here on, the session counts as another client.
-        let owner = std::mem::take(&mut self.core.owner);
-        for connection in self.core.account.pool.take_marked_by(&owner) {
-            Box::pin(connection.recycle()).await;
-        }
+    /// Takes the connection from an idle session whose soft `pins` must end now: their time is over,
+    /// another client waits, or the connection must go.
+    pub(super) fn take_if_due(
+        &mut self,
+        pins: PinSet,
+        ticker: &Ticker,
+    ) -> Option<PooledConnection<Mysql>> {
+        let is_overdue = self.is_overdue(ticker);
+        // Only this connection can answer for SQL_CALC_FOUND_ROWS.
+        let may_yield = !pins.has(Pin::FoundRows);
+        self.take_if(|held| is_overdue || may_yield && (held.is_wanted() || !held.is_current()))
     }
+}
 
-    /// Cleans the session's connection and returns it to the pool, or closes it.
-    pub(crate) async fn give_up_connection(&mut self) {
-        self.core.parking.close_all();
-        let mut hold = std::mem::take(&mut self.core.hold);
-        let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
-            return;
-        };
-        let affinity = std::mem::take(&mut self.state.affinity);
-        self.state.warnings = Warnings::default();
-        // The reset rolls a transaction back before the client is answered. Closing the connection
-        // as well makes sure of that.
-        let has_state = held.state.traces == Leftovers::OfSession || held.state.residue.exists();
-        let is_clean = if affinity.pins.is_hard() || has_state {
-            reset(&self.core.ctx, &mut held).await && !affinity.pins.in_transaction()
-        } else {
-            held.state.traces == Leftovers::Nothing
-                || self
-                    .state
-                    .take_traces(&self.core, &self.entry, &mut held)
-                    .await
-        };
-        if is_clean {
-            hold.release(held, false);
-        } else if self.entry.is_fast_forward() {
-            held.link.send_bytes(Mysql::quit_message());
-        }
-    }
-
-    /// Ends the soft pins and gives the held connection back. No hard pin may be left.
-    pub(crate) async fn give_back_held(&mut self) -> Next {
-        let Some(held) = self.held.take() else {
-            return Next::Wait;
-        };
-        self.state.affinity.pins.expire();
-        self.give_back(held).await
-    }
+/// Notes that the session's connection is gone, and returns what the session knew about it.
+#[cold]
+pub(crate) fn forget_connection(
+    core: &mut MysqlCore,
+    state: &mut SessionState,
+) -> ConnectionAffinity {
+    core.note_no_connection();
+    state.take_affinity()
 }
 
 /// A number in a text row. With a `character_set_results` such as utf16, zeros pad its digits.
 pub(crate) fn number(text: &str) -> Option<u64> {
     text.replace('\0', "").parse().ok()
-}
-
-/// Waits until each KILL QUERY for this connection has run, so that none hits a later statement.
-async fn outlives_kills(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
-    while let Some(over) = server.state.kills.last_mut() {
-        if !matches!(ctx.ticker().guard(STOP_LIMIT, over).await, Ok(Ok(()))) {
-            return false;
-        }
-        server.state.kills.pop();
-    }
-    // A KILL that came after its statement hits this ping.
-    let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));
-    matches!(ctx.ticker().guard(RESET_LIMIT, ping).await, Ok(Ok(_)))
-}
-
-/// Removes all session state from a connection. Returns `false` if the connection is unusable.
-pub(crate) async fn reset(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
-    ctx.stats(Protocol::Mysql).resets.add(1);
-    let reset = Box::pin(Mysql::reset(server));
-    matches!(ctx.ticker().guard(RESET_LIMIT, reset).await, Ok(true))
-}
-
-impl SessionState {
-    /// Removes the state that other clients must not find on a connection. `LAST_INSERT_ID()` and
-    /// `FOUND_ROWS()` move to the session. A lock cannot move, so a session that loses one ends.
-    async fn take_traces(
-        &mut self,
-        core: &MysqlCore,
-        entry: &SessionEntry,
-        server: &mut PooledConnection<Mysql>,
-    ) -> bool {
-        // MariaDB forgets warnings and errors only for a statement that names a table.
-        const OF_STATEMENT: &str =
-            "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
-        const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
-        // A query of its own, because the next one must clear the warning that MySQL gives for it.
-        const COUNT: &str = "SELECT FOUND_ROWS() LIMIT 1";
-        let asks_count = std::mem::take(&mut self.affinity.count) == SelectCount::Unreported;
-        // A connection that is reserved for its session is reset only after that session.
-        let needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
-        let last = if needs_reset {
-            OF_SESSION
-        } else {
-            OF_STATEMENT
-        };
-        let queries: &[_] = if asks_count { &[COUNT, last] } else { &[last] };
-        let taken = Box::pin(async {
-            self.warnings.save(server).await?;
-            let mut rows = server.select_rows(queries).await?;
-            let mut row = rows.pop().unwrap_or_default();
-            // MariaDB before 10.5.2 cannot say whether there are locks.
-            if needs_reset && row.is_empty() {
-                row = server.select_row(OF_STATEMENT).await?;
-            }
-            Ok::<_, BrokenBackend>((rows.concat().pop().flatten(), row))
-        });
-        let Ok(Ok((count, row))) = core.ctx.ticker().guard(RESET_LIMIT, taken).await else {
-            return false;
-        };
-        self.counts
-            .take_found_rows(count.as_deref().and_then(number));
-        let [Some(id), locks] = &row[..] else {
-            return false;
-        };
-        self.insert_id.take_from(server, number(id));
-        self.affinity.insert_id = InsertId::Unchanged;
-        if needs_reset && locks.as_deref().and_then(number) != Some(0) {
-            tracing::warn!(
-                client = %entry.view.client.get(),
-                "session ends: a statement has taken a lock unnoticed, which was lost with the server connection; a rule with multiplex=0 for the \
-                 statement keeps the connection"
-            );
-            entry.signal(Signal::Kill);
-        }
-        (server.state.traces, server.state.has_insert_id) = (Leftovers::Nothing, false);
-        !needs_reset || reset(&core.ctx, server).await
-    }
 }

@@ -6,13 +6,12 @@
 use quorumsql_servers::advice::mysql_grant;
 use quorumsql_servers::backend::mysql::{Mysql, Product};
 use quorumsql_servers::pins::held::{HOLDS, MissingPrivilege};
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
-use quorumsql_servers::sharing::CodeEffects;
-use quorumsql_wire::sql::StatementFacts;
 
-use crate::frontend::mysql::MysqlSession;
-use crate::frontend::mysql::state::SessionState;
+use super::connection::HeldServer;
+use crate::frontend::mysql::MysqlCore;
 
 /// The pins that come with code which the node cannot see through.
 const SUSPICIONS: PinSet = PinSet::of(&[
@@ -23,57 +22,46 @@ const SUSPICIONS: PinSet = PinSet::of(&[
     Pin::UserVariable,
 ]);
 
-impl SessionState {
-    /// Pins the session after a `statement` whose `code` causes `pin` without a question.
-    #[cold]
-    pub(crate) fn pin_by_code(&mut self, pin: Pin, code: &CodeEffects, statement: &StatementFacts) {
-        // No grant shows a block, or a routine that the same text defines.
-        let is_stored = !statement.has_ddl && statement.calls.iter().all(|name| !name.is_empty());
-        if code.is_unreadable() && is_stored {
-            self.affinity.held_state().missing_privilege = Some(MissingPrivilege::Routines);
-        }
-        self.affinity.note_hidden_state(pin);
-    }
-
-    /// The privilege whose lack is the only reason to keep the connection.
-    #[inline]
-    fn missing_privilege(&self) -> Option<MissingPrivilege> {
-        let pins = self.affinity.pins;
-        let privilege = self.affinity.held.as_ref()?.missing_privilege?;
-        (!pins.without(SUSPICIONS).without(HOLDS).is_hard()).then_some(privilege)
-    }
+/// The privilege whose lack is the only reason to keep the connection.
+#[inline]
+fn missing_privilege(affinity: &ConnectionAffinity) -> Option<MissingPrivilege> {
+    let pins = affinity.pins;
+    let privilege = affinity.held.as_ref()?.missing_privilege?;
+    (!pins.without(SUSPICIONS).without(HOLDS).is_hard()).then_some(privilege)
 }
 
-impl MysqlSession {
-    /// Whether the held connection may still have to stop counting against the pool.
-    #[inline]
-    pub(crate) fn may_exempt(&self) -> bool {
-        let counts = |held: &PooledConnection<Mysql>| !held.is_exempt() && !held.is_reserved();
-        self.state.missing_privilege().is_some() && self.held.as_ref().is_some_and(counts)
-    }
+/// Whether the held connection may still have to stop counting against the pool.
+#[inline]
+pub(crate) fn may_exempt(held: &HeldServer, affinity: &ConnectionAffinity) -> bool {
+    let counts = |held: &PooledConnection<Mysql>| !held.is_exempt() && !held.is_reserved();
+    missing_privilege(affinity).is_some() && held.get().is_some_and(counts)
+}
 
-    /// Exempts the held connection from the pool's limit if a client waits. The server is asked for its
-    /// room on a second connection, because a query would replace the session's counts and warnings.
-    #[cold]
-    pub(crate) fn exempt_if_wanted(&mut self) {
-        let (Some(held), Some(privilege)) = (&mut self.held, self.state.missing_privilege()) else {
-            return;
-        };
-        let Some(question) = held.exempt(|held| grant_of(privilege, held)) else {
-            return;
-        };
-        let request = format!("asking {} for its free connections", held.address());
-        let account = &self.core.account;
-        drop(
-            account.beside(&self.core.ctx, held, false, request, async move |server| {
-                if let Some((max_connections, connected)) = server.connection_use().await? {
-                    question.answer(max_connections, connected);
-                }
-                server.link.send_bytes(Mysql::quit_message());
-                Ok(())
-            }),
-        );
-    }
+/// Exempts the held connection from the pool's limit if a client waits. The server is asked for its
+/// room on a second connection, because a query would replace the session's counts and warnings.
+#[cold]
+pub(crate) fn exempt_if_wanted(
+    held: &mut HeldServer,
+    affinity: &ConnectionAffinity,
+    core: &MysqlCore,
+) {
+    let (Some(held), Some(privilege)) = (held.get_mut(), missing_privilege(affinity)) else {
+        return;
+    };
+    let Some(question) = held.exempt(|held| grant_of(privilege, held)) else {
+        return;
+    };
+    let request = format!("asking {} for its free connections", held.address());
+    let account = &core.account;
+    drop(
+        account.beside(&core.ctx, held, false, request, async move |server| {
+            if let Some((max_connections, connected)) = server.connection_use().await? {
+                question.answer(max_connections, connected);
+            }
+            server.link.send_bytes(Mysql::quit_message());
+            Ok(())
+        }),
+    );
 }
 
 fn grant_of(privilege: MissingPrivilege, server: &PooledConnection<Mysql>) -> String {

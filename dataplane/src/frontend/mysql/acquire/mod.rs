@@ -1,9 +1,14 @@
-//! The acquire step: gets a connection for a request and applies the session's settings to it.
+//! Getting, keeping and giving back a server connection.
 //!
-//! Usually the held connection, or an idle one of the worker, already has the session's state.
-//! Every other case needs a dialogue.
+//! Usually the held [`connection`], or an idle one of the worker, already has the session's state.
+//! Every other case needs a dialogue, which waits for the pool, may [`ping`], and [`align`]s the
+//! connection. A plain read may instead join a pipeline ([`pipelining`]) or go [`early`]. After its
+//! answer the connection is kept, or goes back through [`cleanup`]. [`giving_way`] and [`exempt`] keep
+//! idle sessions from filling the pool.
 
+pub(super) mod align;
 pub(super) mod autocommit;
+pub(super) mod cleanup;
 pub(super) mod connection;
 pub(super) mod early;
 pub(super) mod exempt;
@@ -12,297 +17,189 @@ pub(super) mod last_write;
 pub(super) mod ping;
 pub(super) mod pipelining;
 
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
-use quorumsql_errors::NodeError;
+use quorumsql_io::TICK;
 use quorumsql_observe::logs;
-use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::workload::Entry;
-use quorumsql_servers::backend::mysql::align::AlignError;
-use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
-use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
-use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
+use quorumsql_servers::pins::mysql::SelectCount;
+use quorumsql_servers::pool::{self, PooledConnection};
+use quorumsql_wire::sql::{MysqlCommand, MysqlSet};
 
-use super::answer::insert_id;
-use super::failure::lost::LossCause;
+use super::MysqlCore;
+use super::answer::{check, insert_id};
+use super::obstacle::{ConnectionLost, Obstacle};
+use super::plan::admission;
+use super::plan::fence::fenced;
 use super::request::{Request, ServerCommand};
-use super::send::execute::prepare_again;
-use super::state::SessionState;
-use super::{MysqlCore, MysqlSession};
+use super::session::{MysqlSession, Task};
 use crate::frontend::drive::Next;
-use crate::session::parts::may_take_idle;
-use crate::worker::session::{Interruption, NoConnection, SessionEntry, Signal};
-use connection::{number, reset};
+use crate::session::parts::{Checkout, Loan, may_take_idle};
+use crate::worker::session::{NoConnection, SessionEntry};
+use align::{can_have, finds_ready, is_ready};
+use cleanup::outlives_kills;
+use exempt::{exempt_if_wanted, may_exempt};
+use giving_way::{may_give_way, take_idle_hold};
 
 /// The outcome of the acquire step.
 pub(crate) enum Acquired {
     Ready(PooledConnection<Mysql>),
+    /// The request is to follow other sessions' reads.
+    Lent(Loan<Mysql>),
     /// The request can be sent, but its answer needs confirmation.
     Early(PooledConnection<Mysql>, EarlyRead),
     /// The request needs a dialogue, to prepare this connection or to wait for one.
     Pending(Option<PooledConnection<Mysql>>),
 }
 
-impl SessionState {
-    /// Whether `request` can be sent to `server` without any internal command before it.
-    pub(crate) fn is_ready(&self, server: &Backend, request: &Request) -> bool {
-        server.state.settings == self.settings
-            && !self.transaction.is_deferred()
-            && request
-                .command
-                .statement(&self.statements)
-                .is_none_or(|statement| server.state.prepared.has(statement))
-            && insert_id::to_restore(self, server, request).is_none()
-            && !insert_id::may_lack(self, server, request)
-            && !request.has_lost(Effects::NEXTVAL)
-            && !request.may_read_counts_of_others(self.counts.has_own_count(server))
-            && !(request.needs_row_count() && server.state.row_count != self.counts.row_count())
-            && !self.first_autocommit.differs_on(&self.settings, server)
-    }
-
-    /// Whether a pooled connection can take the session's settings, perhaps after a swap for
-    /// another idle one, or a reset. Only a reset removes the sequence state of other clients, and
-    /// what their stored code has left.
-    async fn can_have(
-        &self,
-        core: &MysqlCore,
-        server: &mut PooledConnection<Mysql>,
-        request: &Request,
-    ) -> bool {
-        let mut goal = self.settings.clone();
-        if let Some(schema) = request.schema() {
-            schema.clone_into(&mut goal.schema);
-        }
-        let can_become = |server: &Backend| {
-            server.state.settings.can_become(&goal)
-                && !server.state.residue.is_foreign_to(&core.owner)
-        };
-        let is_fit = !request.has_lost(Effects::NEXTVAL)
-            && (can_become(server)
-                || server
-                    .prefer(|other| can_become(other) && Mysql::fits(other, &core.account.login)));
-        is_fit || reset(&core.ctx, server).await && can_become(server)
-    }
+/// The outcome of that dialogue.
+pub(crate) enum Prepared {
+    Ready(PooledConnection<Mysql>),
+    Lent(Loan<Mysql>),
+    /// The connection is ready, but the request [may need the index](Request::may_need_index).
+    NeedsIndex(PooledConnection<Mysql>),
+    Stopped(PooledConnection<Mysql>, Obstacle),
+    /// The node is fenced, with this error text. The request may have had a connection already.
+    Fenced(Option<PooledConnection<Mysql>>, String),
+    NoConnection(NoConnection),
+    /// The request has given up its workload slot while it waited, and got this instead of a new one.
+    NotAdmitted(Entry),
 }
 
 impl MysqlSession {
-    /// Whether a connection from the pool is ready for `request`, perhaps after a swap for another
-    /// idle one. The session stays with a connection on which its stored code has run.
-    #[inline]
-    pub(crate) fn finds_ready(
-        &self,
-        server: &mut PooledConnection<Mysql>,
-        request: &Request,
-    ) -> bool {
-        let owner = &self.core.owner;
-        let login = &self.core.account.login;
-        server.prefer_own(owner, login);
-        let is_ready = |server: &Backend| {
-            self.state.is_ready(server, request) && !server.state.residue.is_foreign_to(owner)
-        };
-        is_ready(server)
-            || !server.state.residue.is_of(owner)
-                && server.prefer(|other| is_ready(other) && Mysql::fits(other, login))
-    }
-
-    /// Answers a SET locally if the hostgroup ignores all of its variables. The session keeps the
-    /// values for other hostgroups.
-    #[inline]
-    pub(crate) fn skip_ignored_set(&mut self, request: &Request) -> ControlFlow<Next> {
-        let Some(changes) =
-            (request.changes()).filter(|changes| request.hostgroup_ignores(changes))
-        else {
-            return Continue(());
-        };
-        self.state.apply(changes);
-        self.end_request(request, RowCounts::default());
-        Break(self.reply().ok(request.packet.sequence, ""))
-    }
-
     /// Takes the connection that the session holds, or an idle one of the worker.
     #[inline]
     pub(crate) fn acquire(&mut self, request: &Request) -> Acquired {
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&request.traits);
         }
-        self.note_question(request);
+        self.last_write.note_question(&self.worker.writes, request);
+        let entry = &self.client.entry;
         let server = if request.on_held {
             self.held.take()
-        } else if self.held.is_none() && may_take_idle(&request.route, &request.attempts) {
-            let is_ready = |server: &Backend| self.state.may_follow_on(server, &request.command);
+        } else if self.held.is_empty() && may_take_idle(&request.route, &request.attempts) {
+            let may_follow =
+                |server: &Backend| pipelining::may_follow_on(&self.state, server, &request.command);
             let wanted = pool::ConnectionRequest {
                 since: request.route.read().since,
-                follower: self.core.follower(request.read.as_ref(), &is_ready),
-                ..self
-                    .core
-                    .account
-                    .any_in(&self.entry, request.route.hostgroup())
+                follower: self.core.follower(request.read.as_ref(), &may_follow),
+                ..self.core.account.any_in(entry, request.route.hostgroup())
             };
-            (self.last_write.claim.take(&wanted))
+            (self.last_write.take_connection(&wanted))
                 .or_else(|| self.core.hold.take(&wanted))
                 .or_else(|| self.core.account.pool.acquire_now(&request.config, &wanted))
         } else {
-            self.last_write.claim.release();
-            if request.route.read().must_wait {
-                return (self.acquire_early(request)).unwrap_or(Acquired::Pending(None));
+            self.last_write.release_connection();
+            if request.route.read().must_wait && self.held.is_empty() {
+                return early::acquire(&self.core, entry, &self.state, request);
             }
             None
         };
-        let Some(mut server) = server else {
-            return Acquired::Pending(None);
+        let mut server = match server.map(Checkout::of) {
+            Some(Checkout::Own(server)) => server,
+            Some(Checkout::Lent(loan)) => return Acquired::Lent(loan),
+            None => return Acquired::Pending(None),
         };
-        if server.is_pipelined() {
-            return Acquired::Ready(server);
-        }
         // Only a held connection is checked for unexpected input; the pool has just checked an idle
         // one.
         let is_fit = if request.on_held {
-            server.is_quiet() && self.state.is_ready(&server, request)
+            server.is_quiet() && is_ready(&self.state, &server, request)
         } else {
-            self.finds_ready(&mut server, request)
+            finds_ready(&self.state, &self.core, &mut server, request)
         };
-        if is_fit && !request.may_need_index() && !self.state.needs_ping(&server, request) {
+        if is_fit && !request.may_need_index() && !ping::is_needed(&self.state, &server, request) {
             Acquired::Ready(server)
         } else {
             Acquired::Pending(Some(server))
         }
     }
 
-    /// Finds a connection for a request, gives it the session's settings, and sends the request.
-    /// Nothing of the request is sent before the server has confirmed every step.
-    pub(crate) async fn prepare_and_send(
+    /// Finds a connection for a request, unless one is `at_hand`, and gives it the session's state.
+    pub(crate) async fn prepare(
         &mut self,
-        mut request: Request,
+        request: &mut Request,
         mut at_hand: Option<PooledConnection<Mysql>>,
-    ) -> Next {
-        if !request.on_held && self.held.is_some() {
+    ) -> Prepared {
+        if !request.on_held && !self.held.is_empty() {
             // Only a soft reason kept the held connection, and this request goes elsewhere.
-            if Box::pin(self.give_back_held()).await == Next::End {
-                let _ = self.fail(request, NodeError::PinnedConnectionLost);
-                return Next::End;
-            }
-            at_hand = self.core.take_from_hold(&self.entry, &request);
+            Box::pin(self.cleanup().give_back_held()).await;
+            at_hand = self.core.take_from_hold(&self.client.entry, request);
         }
-        let is_setting = matches!(
-            request.facts.command.as_deref(),
-            Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
-        );
-        let will_keep = request.traits.multiplex == Some(Multiplex::Pin)
-            || self.entry.is_fast_forward()
-            || self.state.transaction.is_deferred();
-        if is_setting
-            && at_hand.is_none()
-            && !will_keep
-            && let Some(readers) = self
-                .core
-                .ctx
-                .stand_in(Protocol::Mysql, request.route.hostgroup())
-        {
-            request.route.use_stand_in(readers);
+        if at_hand.is_none() {
+            self.use_stand_in(request);
         }
-        if let Some(text) = self.state.fenced(&self.core, &request) {
-            return self.refuse_fenced(request, at_hand, text);
+        if let Some(text) = fenced(&mut self.state.affinity, &self.core, request) {
+            return Prepared::Fenced(at_hand, text);
         }
         let mut unfit = None;
         let mut server = loop {
-            let mut server = match at_hand.take() {
+            let server = match at_hand.take() {
                 Some(server) => server,
-                None => match self.await_connection(&mut request, unfit.take()).await {
+                None => match self.await_connection(request, unfit.take()).await {
                     Ok(mut server) => {
                         server.prefer_own(&self.core.owner, &self.core.account.login);
                         server
                     }
-                    Err(reason) => return self.on_no_connection(request, reason),
+                    Err(reason) => return Prepared::NoConnection(reason),
                 },
             };
-            self.entry.log.enter(logs::Phase::Connect);
+            self.client.entry.log.enter(logs::Phase::Connect);
             request.route.follow_connection(server.hostgroup());
             // The request may have given up its slot while it waited.
-            let entry = self
-                .state
-                .enter(&self.core, &mut self.transaction_slot, &mut request);
+            let entry =
+                admission::enter(&self.state, &self.core, &mut self.transaction_slot, request);
             if !matches!(entry, Entry::Run) {
                 self.core.release(server);
-                return match self.on_entry(request, entry) {
-                    Continue(request) => self.resume(request),
-                    Break(next) => next,
-                };
+                return Prepared::NotAdmitted(entry);
             }
+            let mut server = match Checkout::of(server) {
+                Checkout::Own(server) => server,
+                Checkout::Lent(loan) => return Prepared::Lent(loan),
+            };
             // After a wait at a full pool, the connection has usually just served a similar client.
             let is_plain = !request.on_held
                 && !server.state.residue.is_foreign_to(&self.core.owner)
                 && !request.may_need_index()
-                && !self.state.needs_ping(&server, &request);
-            if server.is_pipelined()
-                || is_plain && self.state.is_ready(&server, &request) && server.is_quiet()
-            {
-                return self.send(server, request);
+                && !ping::is_needed(&self.state, &server, request);
+            if is_plain && is_ready(&self.state, &server, request) && server.is_quiet() {
+                return Prepared::Ready(server);
             }
             // Close connections that cannot take the session's settings; the pool then opens a new
             // one.
             if request.on_held
-                || Box::pin(self.state.can_have(&self.core, &mut server, &request)).await
+                || Box::pin(can_have(&self.state, &self.core, &mut server, request)).await
             {
                 break server;
             }
             unfit = Some(server);
         };
-        if self
-            .state
-            .first_autocommit
-            .differs_on(&self.state.settings, &server)
+        match Box::pin(self.make_ready(&mut server, request)).await {
+            Ok(()) if request.may_need_index() => Prepared::NeedsIndex(server),
+            Ok(()) => Prepared::Ready(server),
+            Err(obstacle) => Prepared::Stopped(server, obstacle),
+        }
+    }
+
+    /// Sends a SET or USE to readers while its hostgroup has no writer, unless the session would stay
+    /// on the connection.
+    fn use_stand_in(&self, request: &mut Request) {
+        let is_setting = matches!(
+            request.facts.command.as_deref(),
+            Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
+        );
+        let will_keep = request.traits.multiplex == Some(Multiplex::Pin)
+            || self.client.entry.is_fast_forward()
+            || self.state.transaction.is_deferred();
+        if is_setting
+            && !will_keep
+            && let Some(readers) =
+                (self.core.ctx).stand_in(Protocol::Mysql, request.route.hostgroup())
         {
-            (server, request) = match self.follow_autocommit(server, request) {
-                Continue(followed) => followed,
-                Break(next) => return next,
-            };
-        }
-        if self.state.needs_ping(&server, &request) {
-            (server, request) = match Box::pin(self.ping_before(server, request)).await {
-                Continue(answered) => answered,
-                Break(next) => return next,
-            };
-        }
-        if insert_id::may_lack(&self.state, &server, &request) {
-            self.state
-                .counts
-                .note_internal_select(&mut self.state.affinity.count);
-        }
-        let aligned = Box::pin(self.align(&mut server, &request)).await;
-        if matches!(aligned, Ok(Ok(())))
-            && self.state.transaction.on_begun(
-                &mut self.state.affinity,
-                self.state.settings.autocommit,
-                &mut request,
-            )
-        {
-            self.entry.begin_transaction(self.core.ctx.ticker());
-        }
-        match aligned {
-            Ok(Ok(())) if request.may_need_index() => {
-                Box::pin(self.send_nearest(server, request)).await
-            }
-            Ok(Ok(())) => self.send(server, request),
-            // The reader may lack a setting, or a schema or table that is not replicated yet.
-            Ok(Err(AlignError::Refused(_))) if request.route.read().may_rerun => {
-                self.prepare_on_writer(server, request)
-            }
-            Ok(Err(AlignError::Refused(payload))) => {
-                self.fail_on(server, request, |client, sequence| {
-                    client.reply().payload(sequence, &payload)
-                })
-            }
-            Ok(Err(AlignError::Broken(error))) => {
-                self.lose(server, request, LossCause::Server(error.to_string()), None)
-            }
-            Err(loss) => self.lose(server, request, loss, None),
+            request.route.use_stand_in(readers);
         }
     }
 
@@ -315,108 +212,155 @@ impl MysqlSession {
     ) -> Result<PooledConnection<Mysql>, NoConnection> {
         let hostgroup = request.route.hostgroup();
         let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == hostgroup);
-        let is_ready = |server: &Backend| self.state.may_follow_on(server, &request.command);
-        let follower = self.core.follower(request.read.as_ref(), &is_ready);
+        let may_follow =
+            |server: &Backend| pipelining::may_follow_on(&self.state, server, &request.command);
+        let follower = self.core.follower(request.read.as_ref(), &may_follow);
         let acquire = pin!(self.core.account.acquire(
-            (&self.core.ctx, &self.entry),
+            (&self.core.ctx, &self.client.entry),
             &request.config,
             (&request.route, &request.attempts, follower),
             &mut request.admission,
             unfit,
         ));
-        Ok(self.entry.watch(&mut self.link, acquire).await??)
+        Ok(self
+            .client
+            .entry
+            .watch(&mut self.client.link, acquire)
+            .await??)
     }
 
-    /// Sends the commands that must precede `request`: settings, the insert id, a prepare and a
-    /// deferred BEGIN.
-    async fn align(
+    /// Does all that must precede `request` on `server`.
+    async fn make_ready(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        request: &Request,
-    ) -> Result<Result<(), AlignError>, LossCause> {
-        if !server.is_quiet() {
-            return Ok(Err(BrokenBackend::Closed.into()));
+        request: &mut Request,
+    ) -> Result<(), Obstacle> {
+        let Self {
+            client,
+            core,
+            state,
+            ..
+        } = self;
+        if state.first_autocommit.differs_on(&state.settings, server) {
+            autocommit::follow(state, core, server, request)?;
         }
-        let settings = &self.state.settings;
-        let insert_id = insert_id::to_restore(&self.state, server, request);
-        let asks_for_id = insert_id::may_lack(&self.state, server, request);
-        // A search prepares its own statements.
-        let statement = (request.command.statement(&self.state.statements))
-            .filter(|_| !request.may_need_index());
-        let mut steps = pin!(async {
-            server
-                .align(
-                    settings,
-                    request.changes().is_some() || request.schema().is_some(),
-                )
-                .await?;
-            let clears_counts =
-                request.may_read_counts_of_others(self.state.counts.has_own_count(server));
-            if clears_counts {
-                server.select_row("SELECT 1 LIMIT 1").await?;
-            }
-            if let Some(id) = insert_id {
-                // Keep a newer id that an INSERT has generated here. Its answer does not say
-                // whether the id was generated or given. On MySQL, a DO would change
-                // `FOUND_ROWS()`.
-                server
-                    .run(&format!(
-                        "SET last_insert_id = CAST(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()) AS UNSIGNED)"
-                    ))
-                    .await?
-                    .map_err(AlignError::Refused)?;
-                server.state.leave(Leftovers::OfStatement);
-                server.state.has_insert_id = true;
-            }
-            if asks_for_id {
-                // A procedure may have generated a new id since the loss.
-                let row = server.select_row("SELECT LAST_INSERT_ID() LIMIT 1").await?;
-                let id = row.into_iter().flatten().next();
-                server.state.has_insert_id =
-                    id.as_deref().and_then(number).is_some_and(|id| id != 0);
-                server.state.leave(Leftovers::OfStatement);
-            }
-            if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {
-                prepare_again(server, settings, &statement.text).await?;
-            }
-            // A ping sets `ROW_COUNT()` to 0, as the session's last statement has done.
-            let code_may_count =
-                clears_counts && request.traits.is_opaque() || request.code.earlier.row_count;
-            if code_may_count && self.state.counts.row_count() == 0 && server.state.row_count != 0 {
-                let _pong = server.call(ResponseKind::Simple, &[byte::PING]).await?;
-            }
-            // The BEGIN goes last, so that no refusal leaves a transaction open.
-            if let Some(begin) = self.state.transaction.unsent_begin() {
-                server.cells().queries.add(1);
-                server.run(begin).await?.map_err(AlignError::Refused)?;
-            }
-            Ok(())
-        });
-        let ticker = self.core.ctx.ticker();
-        let limit = request.time_limit();
-        let mut is_stopped = false;
-        let watched = loop {
-            match ticker
-                .guard(
-                    limit,
-                    pin!(self.entry.watch(&mut self.link, steps.as_mut())),
-                )
-                .await
-            {
-                // Postpone the KILL QUERY until the statement is sent. Stopping here would close
-                // the connection and lose the transaction.
-                Ok(Err(Interruption::Signal(Signal::KillQuery))) if request.on_held => {
-                    is_stopped = true
-                }
-                watched => break watched,
-            }
+        if ping::is_needed(state, server, request) {
+            Box::pin(ping::send_before(client, core, server, request)).await?;
+        }
+        // The alignment asks the server for its id.
+        if insert_id::may_lack(state, server, request) {
+            state.counts.note_internal_select(&mut state.affinity.count);
+        }
+        align::align(client, core, state, server, request).await?;
+        let autocommit = state.settings.autocommit;
+        if (state.transaction).on_begun(&mut state.affinity, autocommit, request) {
+            client.entry.begin_transaction(core.ctx.ticker());
+        }
+        Ok(())
+    }
+
+    /// Keeps the connection if a pin is left, and otherwise gives it back.
+    pub(crate) fn keep_or_release(&mut self, server: PooledConnection<Mysql>) -> Next {
+        if !server.state.kills.is_empty() {
+            return self.start_dialogue(Task::GiveBack(server));
+        }
+        let affinity = &mut self.state.affinity;
+        affinity.tickets.retain(affinity.pins);
+        if affinity.pins.is_empty() {
+            return self.release(server);
+        }
+        self.held.keep(server, &self.core.ctx);
+        // A busy session never reaches its idle deadline.
+        if may_exempt(&self.held, affinity) {
+            exempt_if_wanted(&mut self.held, affinity, &self.core);
+        }
+        Next::Wait
+    }
+
+    /// Gives back a connection that no pin keeps.
+    fn release(&mut self, server: PooledConnection<Mysql>) -> Next {
+        if server.state.traces != Leftovers::Nothing
+            || self.state.affinity.count == SelectCount::Unreported
+        {
+            return self.start_dialogue(Task::GiveBack(server));
+        }
+        self.core.release(server);
+        Next::Wait
+    }
+
+    /// Like [`Self::keep_or_release`], for a connection that needs commands first.
+    pub(crate) async fn give_back(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+    ) -> Result<Next, ConnectionLost> {
+        if server.state.kills.is_empty() {
+            self.cleanup().give_back(server).await;
+            Ok(Next::Wait)
+        } else if outlives_kills(&self.core.ctx, &mut server).await {
+            Ok(self.keep_or_release(server))
+        } else {
+            // Close the connection, or the KILL could hit its next statement.
+            Err(ConnectionLost)
+        }
+    }
+
+    /// Ends the holds, and releases the connection unless the server's answer pins the session.
+    pub(crate) async fn give_way(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+    ) -> Result<Next, ConnectionLost> {
+        giving_way::end_holds(&mut self.state, &self.core, &mut server).await?;
+        self.suspicion
+            .note_found_pins(&mut self.state, &self.core, &server);
+        Ok(self.keep_or_release(server))
+    }
+
+    /// Whether the idle session holds a connection that need not fill the pool until its next command.
+    #[inline]
+    pub(crate) fn watches_pool(&self) -> bool {
+        let affinity = &self.state.affinity;
+        let may_release = || {
+            !affinity.pins.is_hard()
+                || check::is_due_when_idle(affinity)
+                || may_give_way(&self.state)
         };
-        if is_stopped {
-            self.entry.signal(Signal::KillQuery);
+        !self.held.is_empty() && (may_release() || may_exempt(&self.held, affinity))
+    }
+
+    /// Frees the connection of an idle session that [watches the pool](Self::watches_pool), if that
+    /// is due.
+    #[cold]
+    pub(crate) fn review_held(&mut self) -> Next {
+        let pins = self.state.affinity.pins;
+        let checks = check::is_due_when_idle(&self.state.affinity);
+        if pins.is_hard() && !checks {
+            exempt_if_wanted(&mut self.held, &self.state.affinity, &self.core);
+            let taken = take_idle_hold(
+                &mut self.held,
+                &mut self.state,
+                &self.core,
+                &self.client.entry,
+            );
+            let Some(held) = taken else {
+                self.arm_idle_deadline();
+                return Next::Wait;
+            };
+            self.idle_clock.keep_running();
+            return self.start_dialogue(Task::GiveWay(held));
         }
-        watched
-            .map_err(|_| LossCause::TimedOut)?
-            .map_err(LossCause::from)
+        // The check ends the soft pins, so it waits as long as a release would.
+        let Some(held) = self.held.take_if_due(pins, self.core.ctx.ticker()) else {
+            self.client.entry.timer.arm(TICK);
+            return Next::Wait;
+        };
+        self.state.affinity.pins.expire();
+        self.idle_clock.keep_running();
+        if checks {
+            return self.start_dialogue(Task::Check(held));
+        }
+        let next = self.release(held);
+        self.arm_idle_deadline();
+        next
     }
 }
 

@@ -85,7 +85,7 @@ pub(crate) fn to_restore(state: &SessionState, server: &Backend, request: &Reque
     // goes without the id, unless it names the id and the connection has none of its own.
     let must_keep_counts = || {
         let has_own_id = state.affinity.insert_id != InsertId::Unchanged;
-        let earlier = request.code.earlier;
+        let earlier = request.verdict.code().earlier;
         let code_reads_only_count = earlier.row_count && !earlier.insert_id && !names_id;
         code_reads_only_count
             || request.on_held
@@ -115,7 +115,7 @@ fn reads_lost_insert_id(state: &SessionState, request: &Request) -> bool {
     if !request.command.runs() || asks_about_last {
         return false;
     }
-    request.code.may_read_numbers()
+    request.verdict.code().may_read_numbers()
         || effects.contains(Effects::EXECUTE_TEXT)
         || effects.contains(Effects::LAST_INSERT_ID) && text_reads_id(state, request)
 }

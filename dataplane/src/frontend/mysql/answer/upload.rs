@@ -4,56 +4,98 @@
 //! client's own text names that file. The relay stops while the file passes. The node never opens a
 //! file.
 
-use quorumsql_io::Chunk;
+use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_wire::mysql::packet::HEADER_LEN;
+use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{ErrPacket, WireError};
 use quorumsql_wire::sql::{Effects, ScanOptions, local_files};
 
-use super::relay::RunningRequest;
-use crate::frontend::mysql::failure::lost::LossCause;
+use crate::frontend::mysql::obstacle::LossCause;
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::state::SessionState;
+use crate::frontend::mysql::running::RunningRequest;
+use crate::frontend::mysql::state::Texts;
 
 pub(crate) const REWRITTEN: &str =
     "A query rule has rewritten the statement to read a file that the client has not named";
 pub(crate) const NOT_NAMED: &str = "The server asks for a file that the statement does not name";
 
-impl SessionState {
-    fn files_of(&self, sql: &[u8]) -> Vec<Vec<u8>> {
-        let mut options = ScanOptions::MYSQL;
-        let encoding = self.texts().mode(sql, &mut options);
-        local_files(sql, &options, encoding)
-    }
+fn files_of(texts: Texts<'_>, sql: &[u8]) -> Vec<Vec<u8>> {
+    let mut options = ScanOptions::MYSQL;
+    let encoding = texts.mode(sql, &mut options);
+    local_files(sql, &options, encoding)
+}
 
-    /// Whether the rewritten text `sent`, whose scan is `facts`, names a file that the client's
-    /// text does not.
-    #[cold]
-    pub(crate) fn adds_file(&self, written: &[u8], sent: &[u8], facts: &KnownStatement) -> bool {
-        facts.effects.contains(Effects::READS_CLIENT) && {
-            let mut named = self.files_of(written);
-            named.sort_unstable();
-            let is_named = |file| named.binary_search(file).is_ok();
-            !self.files_of(sent).iter().all(is_named)
-        }
-    }
-
-    pub(crate) fn names_file(&self, request: &Request, file: &[u8]) -> bool {
-        let sql = match (
-            &request.facts.written,
-            request.command.statement(&self.statements),
-        ) {
-            (Some(written), _) => &written.sql,
-            (None, Some(prepared)) => &prepared.text.sql,
-            (None, None) => &request.packet.payload()[1..],
-        };
-        request.facts.effects.contains(Effects::READS_CLIENT)
-            && self.files_of(sql).iter().any(|named| named == file)
+/// Whether the rewritten text `sent`, whose scan is `facts`, names a file that the client's
+/// text does not.
+#[cold]
+pub(crate) fn adds_file(
+    texts: Texts<'_>,
+    written: &[u8],
+    sent: &[u8],
+    facts: &KnownStatement,
+) -> bool {
+    facts.effects.contains(Effects::READS_CLIENT) && {
+        let mut named = files_of(texts, written);
+        named.sort_unstable();
+        let is_named = |file| named.binary_search(file).is_ok();
+        !files_of(texts, sent).iter().all(is_named)
     }
 }
 
+fn names_file(texts: Texts<'_>, request: &Request, file: &[u8]) -> bool {
+    let sql = match (
+        &request.facts.written,
+        request.command.statement(texts.statements),
+    ) {
+        (Some(written), _) => &written.sql,
+        (None, Some(prepared)) => &prepared.text.sql,
+        (None, None) => &request.packet.payload()[1..],
+    };
+    request.facts.effects.contains(Effects::READS_CLIENT)
+        && files_of(texts, sql).iter().any(|named| named == file)
+}
+
+/// A server's request for a file.
+pub(crate) enum FileRequest {
+    /// The client has the request, and its file is to pass this scanner.
+    Passed(UploadScanner),
+    /// The statement does not name the file. The client's error has this sequence id.
+    Refused(u8),
+    /// The request is incomplete.
+    Broken,
+}
+
 impl RunningRequest {
+    /// Passes on the server's request for a file, at which the scan of the answer has stopped.
+    #[cold]
+    pub(crate) fn pass_file_request(
+        &mut self,
+        client: &mut Link,
+        stats: &ProtocolCells,
+        texts: Texts<'_>,
+    ) -> FileRequest {
+        /// The most bytes of a refused request that the log shows.
+        const LOGGED: usize = 260;
+        let Some(packet) = self.rest.take() else {
+            return FileRequest::Broken;
+        };
+        let Some(header) = Header::read(&packet) else {
+            return FileRequest::Broken;
+        };
+        // A server sends nothing after its request until it has the file.
+        let is_alone = packet.len() == HEADER_LEN + header.length;
+        if !is_alone || !names_file(texts, &self.request, &packet[HEADER_LEN + 1..]) {
+            let file = String::from_utf8_lossy(&packet[HEADER_LEN + 1..packet.len().min(LOGGED)]);
+            tracing::error!(?file, server = %self.server.address(), "{NOT_NAMED}");
+            return FileRequest::Refused(header.sequence);
+        }
+        stats.bytes_sent.add(packet.len() as u64);
+        client.send(packet);
+        FileRequest::Passed(self.scanner.begin_upload(header.sequence))
+    }
+
     /// Sends the file's bytes that are in `kept`.
     pub(crate) fn pass_file(
         &mut self,

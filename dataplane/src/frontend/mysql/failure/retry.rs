@@ -8,10 +8,11 @@ use quorumsql_servers::pool::AvoidedServer;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
-use crate::frontend::mysql::answer::relay::RunningRequest;
-use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::running::RunningRequest;
 use crate::frontend::mysql::state::SessionState;
-use crate::session::parts::{Commits, Rejection, RejectionOutcome, Stake, doubt};
+use crate::session::parts::{Rejection, RejectionOutcome, Stake, doubt};
+use crate::worker::session::SessionEntry;
 
 /// A server's condition, as an error reveals it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +41,7 @@ impl Symptom {
 }
 
 /// The table of `ER_RECORD_FILE_FULL`, whose message quotes the name in every language.
-pub(crate) fn full_table(error: &ErrPacket) -> Option<&str> {
+fn full_table(error: &ErrPacket) -> Option<&str> {
     let is_full = error.kind() == ServerErrorKind::TableFull;
     let (_, rest) = is_full.then(|| error.message.split_once('\''))??;
     Some(rest.rsplit_once('\'')?.0)
@@ -61,28 +62,53 @@ pub(crate) enum Remedy {
     Unknown { cause: &'static str, is_start: bool },
 }
 
-impl Request {
-    /// Whether the server may commit something while the request runs.
-    pub(crate) fn may_commit(&self, session: &SessionState) -> bool {
-        let in_transaction = session.affinity.pins.in_transaction() || !session.settings.autocommit;
-        let may_write = self.command.runs()
-            && session.affinity.writes != Writes::No
-            && !self.traits.only_reads();
-        let commits = if !may_write {
-            Commits::Never
-        } else if self.traits.cannot_commit() {
-            Commits::WithoutTransaction
-        } else {
-            Commits::Always
-        };
-        commits.is_possible(in_transaction)
-    }
-}
-
 impl RunningRequest {
+    /// Whether the part of the answer that has just been scanned needs [`Self::inspect`]: it has an
+    /// error, or may confirm a write.
+    #[inline]
+    pub(crate) fn needs_inspection(&self, session: &SessionState) -> bool {
+        self.scanner.answer().error.is_some() || session.affinity.writes != Writes::No
+    }
+
+    /// Counts the answer's error, if it has one, and returns what to do instead of relaying the
+    /// answer. `is_start` is true if nothing of the answer has been relayed yet.
+    pub(crate) fn inspect(
+        &mut self,
+        core: &MysqlCore,
+        entry: &SessionEntry,
+        session: &SessionState,
+        is_start: bool,
+    ) -> Option<Remedy> {
+        let log = core.log(entry);
+        if let Some(error) = &self.scanner.answer().error {
+            let request = &self.request;
+            log.note_error(self.server.row(), &error.code, &error.message);
+            if request.started.is_some() {
+                let class = request.admission.class();
+                log.count_failure(
+                    class,
+                    request.route.hostgroup(),
+                    self.sender_of(error),
+                    &error.code,
+                );
+            }
+            if let Some(table) = full_table(error) {
+                core.account
+                    .explain_full_table(&core.ctx, &mut self.server, table);
+            }
+        }
+        let remedy = self.remedy(session, is_start);
+        if remedy.is_none()
+            && let Some(error) = &self.scanner.answer().error
+        {
+            log.note_client_error(self.sender_of(error), &error.code, &error.message);
+        }
+        remedy
+    }
+
     /// The origin of an error that is relayed to the client.
     #[cold]
-    pub(crate) fn sender_of(&self, error: &ErrPacket) -> Sender {
+    fn sender_of(&self, error: &ErrPacket) -> Sender {
         let is_writer = self.request.config.mysql.is_writer(self.server.hostgroup());
         // SIGNAL can give any error number, but servers use class 45 for nothing else.
         let is_signal = error.sqlstate_class() == SqlstateClass::Raised;
@@ -98,32 +124,29 @@ impl RunningRequest {
     /// Inspects an error or the response to a write, and records what it reveals about the server.
     /// Returns `None` to relay the response. `is_start` is true if nothing of the response has been
     /// relayed yet.
-    pub(crate) fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
-        let Self {
-            server,
-            request,
-            scanner,
-            ..
-        } = self;
-        let answer = scanner.answer();
-        let sent = request.traits;
+    fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
+        let answer = self.scanner.answer();
+        let sent = self.request.traits;
         let affinity = &session.affinity;
         let may_have_succeeded = if sent.is_single_plain() {
-            scanner.is_done() && answer.error.is_none()
+            self.scanner.is_done() && answer.error.is_none()
         } else {
             answer.status.is_some()
         };
         if may_have_succeeded
-            && request.may_commit(session)
-            && let Some(cause) = doubt(server, self.commit.as_ref())
+            && self.request.may_commit(session)
+            && let Some(cause) = doubt(&self.server, self.commit_watch())
         {
             return Some(Remedy::Unknown { cause, is_start });
         }
         let error = answer.error.as_ref()?;
         let is_only_result = is_start && (sent.is_single_plain() || answer.status.is_none());
-        if self.is_overdue && error.kind() == ServerErrorKind::Interrupted {
+        if self.is_overdue() && error.kind() == ServerErrorKind::Interrupted {
             return is_only_result.then_some(Remedy::TimedOut);
         }
+        let Self {
+            server, request, ..
+        } = self;
         let is_read_only = Symptom::of(error) == Some(Symptom::ReadOnly)
             || error.kind() == ServerErrorKind::ReadOnlyTransaction;
         if let Some(writer) = request

@@ -1,98 +1,76 @@
-//! Dispatches a client's commands: answers them locally, or starts a request for a server.
+//! Dispatches a client's commands: answers one locally, or says what it needs.
 
-use std::ops::ControlFlow::{Break, Continue};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use quorumsql_config::{MAX_PACKET, Protocol};
-use quorumsql_errors::NodeError;
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::has_no_response;
-use quorumsql_wire::mysql::{Command, WireError, binlog};
+use quorumsql_wire::mysql::{Command, binlog};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts};
 
+use super::cancel::Kill;
 use super::packet::CommandPacket;
-use crate::frontend::drive::{BACKLOG, Next};
-use crate::frontend::mysql::plan::mapping::runs_in_ending_session;
+use crate::frontend::drive::Next;
+use crate::frontend::mysql::acquire::connection::HeldServer;
+use crate::frontend::mysql::login::MysqlIdentity;
+use crate::frontend::mysql::reply::Reply;
 use crate::frontend::mysql::request::ServerCommand;
-use crate::frontend::mysql::{MysqlSession, Task};
+use crate::frontend::mysql::session::ClientSide;
+use crate::frontend::mysql::state::SessionState;
+use crate::frontend::mysql::{MysqlCore, MysqlWorker};
 use crate::worker::WorkerContext;
 
-impl MysqlSession {
-    /// Begins the client's next command. Returns `None` if no complete command has arrived, or if
-    /// the client is not reading its answers.
-    pub(crate) fn next_command(&mut self) -> Option<Next> {
-        let may_read = self.input.bytes.is_some() && self.link.unsent() <= BACKLOG;
-        if !may_read && self.input.scanned.is_none() {
-            return None;
-        }
-        if self.input.refused.is_some() {
-            return self.refuse_packet();
-        }
-        let config = self.core.ctx.config();
-        let mut obstacle = None;
-        if self.core.default_hostgroup.is_behind(&config) {
-            match self.follow_mapping(&config) {
-                Continue(found) => obstacle = found,
-                Break(next) => return Some(next),
-            }
-        }
-        let limit = max_packet(&self.core.ctx, &config);
-        match self.input.next(limit, self.core.ctx.chunks()) {
-            Ok(None) => None,
-            Ok(Some(packet)) => Some(match &obstacle {
-                None if self.state.lacks_scan(&packet, &config) => {
-                    self.start_dialogue(Task::Scan(packet))
-                }
-                None => self.begin_command(packet, config),
-                Some(why) => self.end_at_command(why, packet, config),
-            }),
-            Err(WireError::TooLong { .. }) => self.refuse_packet(),
-            Err(_) => Some(self.end()),
-        }
-    }
+/// The parts of a session that the dispatch of a command uses.
+pub(crate) struct Dispatcher<'a> {
+    pub(crate) client: &'a mut ClientSide,
+    pub(crate) core: &'a MysqlCore,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) held: &'a mut HeldServer,
+    pub(crate) identity: &'a MysqlIdentity,
+    pub(crate) worker: &'a MysqlWorker,
+}
 
-    /// Refuses a packet that is too large and, like a server, ends the session. Returns `None` while
-    /// the client is still sending: it would see a broken connection, and not the error.
-    #[cold]
-    fn refuse_packet(&mut self) -> Option<Next> {
-        let sequence = self.input.skip_refused()?;
-        let _ = self.reply().error(sequence, NodeError::PacketTooLarge);
-        Some(self.end())
-    }
+/// What a command needs.
+pub(crate) enum Dispatched {
+    /// Nothing more: the command is answered, or has no answer.
+    Done(Next),
+    /// The plan for a statement, which has this scan if it is a prepared one.
+    Statement(ServerCommand, Option<Rc<KnownStatement>>),
+    /// A server, for a command that has no text for the rules but acts like this statement.
+    WithoutText(ServerCommand, Rc<KnownStatement>),
+    /// The command may have ended the last reason to keep this connection.
+    MayRelease(PooledConnection<Mysql>),
+    Kill(Kill),
+    ResetSession,
+    ChangeUser,
+    Replicate,
+    /// The client has sent too much long data.
+    TooLarge,
+    Quit,
+}
 
-    pub(crate) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
-        self.entry.forget_kill_query();
-        if self.core.hold.is_active() {
-            if !runs_in_ending_session(&packet) && self.core.hold.has_lost_state() {
-                let _told = self
-                    .reply()
-                    .error(packet.sequence, NodeError::TriggerStateLost);
-                return self.end();
-            }
-            self.follow_verdict();
-        }
-        if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End
-        {
-            return Next::End;
-        }
+impl Dispatched {
+    pub(super) fn without_text(command: ServerCommand, facts: StatementFacts) -> Self {
+        Self::WithoutText(command, KnownStatement::new(facts))
+    }
+}
+
+impl Dispatcher<'_> {
+    #[inline]
+    pub(crate) fn dispatch(&mut self, packet: &mut CommandPacket, config: &Snapshot) -> Dispatched {
         let sequence = packet.sequence;
         let Ok(command) = Command::decode(packet.payload()) else {
-            self.core.stats().unexpected_packets.add(1);
-            if packet
-                .payload()
-                .first()
-                .copied()
-                .is_some_and(has_no_response)
-            {
-                return Next::Wait;
-            }
-            return self.reply().error(sequence, NodeError::Malformed);
+            return self.refuse_malformed(packet);
         };
+        let is_private = || self.client.entry.is_private.get();
         match command {
-            Command::Query(_) => self.on_statement(packet, ServerCommand::Query, None, config),
+            Command::Query(_) => Dispatched::Statement(ServerCommand::Query, None),
             Command::Execute { statement, .. } | Command::BulkExecute { statement, .. } => {
                 self.execute(packet, self.state.statements.resolve(statement), config)
             }
@@ -102,134 +80,131 @@ impl MysqlSession {
                 statement,
                 parameter,
                 data,
-            } => {
-                let limit = max_packet(&self.core.ctx, &config);
-                let statement = self.state.statements.resolve(statement);
-                let is_known = self.state.statements.get(statement).is_some();
-                if is_known && !self.state.long_data.add(statement, parameter, data, limit) {
-                    self.refuse_packet().unwrap_or(Next::Wait)
-                } else {
-                    Next::Wait
-                }
-            }
+            } => self.add_long_data(statement, parameter, data, config),
             Command::ResetStatement(id) => self.reset_statement(packet, id),
             Command::Fetch { statement, .. } => self.fetch(packet, statement),
             Command::FieldList { table, .. } => {
-                if let Err(refusal) = self
-                    .core
-                    .pass_firewall(&config, &[b"COM_FIELD_LIST ", table].concat())
-                {
-                    return self
-                        .reply()
-                        .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
+                let name = [b"COM_FIELD_LIST ", table].concat();
+                match self.pass_firewall(config, &name) {
+                    Ok(()) => Dispatched::without_text(ServerCommand::FieldList, neutral_facts()),
+                    Err(error) => self.refuse(sequence, error),
                 }
-                let facts = StatementFacts {
-                    class: StatementClass::Neutral,
-                    ..StatementFacts::new()
-                };
-                self.run_without_rules(packet, ServerCommand::FieldList, facts)
             }
             Command::Quit => {
-                self.log().audit(&self.link, AuditEvent::Quit);
-                self.end()
+                self.client.audit(self.core, AuditEvent::Quit);
+                Dispatched::Quit
             }
             // A client that holds a lock pings to keep it, and to learn of its loss.
             Command::Ping
                 if self.state.affinity.pins.is_hard() || self.core.has_doubtful_password() =>
             {
-                let facts = StatementFacts {
-                    class: StatementClass::Neutral,
-                    ..StatementFacts::new()
-                };
-                self.run_without_rules(packet, ServerCommand::Ping, facts)
+                Dispatched::without_text(ServerCommand::Ping, neutral_facts())
             }
-            Command::Ping => self.reply().ok(sequence, ""),
+            Command::Ping => Dispatched::Done(self.reply().ok(sequence, "")),
             Command::InitDb(name) => {
-                let name = String::from_utf8_lossy(name).into_owned();
-                self.init_db(packet, name)
+                self.init_db(sequence, String::from_utf8_lossy(name).into_owned())
             }
             Command::SetOption(_) | Command::ChangeUser(_) | Command::Refresh(_)
-                if self.entry.is_private.get() =>
+                if is_private() =>
             {
-                self.reply().refuse_command(&packet)
+                Dispatched::Done(self.reply().refuse_command(packet))
             }
-            Command::Refresh(flags) => self.refresh(packet, flags, &config),
+            Command::Refresh(flags) => self.refresh(sequence, flags, config),
             Command::SetOption(option) if option <= 1 => {
                 self.state.settings.multi_statements = option == 0;
-                self.reply().eof(sequence)
+                Dispatched::Done(self.reply().eof(sequence))
+            }
+            // A server gives the same error for an unknown option.
+            Command::SetOption(_) => {
+                self.refuse(sequence, NodeError::UnknownCommand.with("Unknown command"))
             }
             Command::Statistics => {
                 let text = statistics(&self.core.ctx);
-                self.reply().payload(sequence, text.as_bytes())
+                Dispatched::Done(self.reply().payload(sequence, text.as_bytes()))
             }
-            Command::ResetConnection => self.start_dialogue(Task::ResetSession(sequence)),
-            Command::ChangeUser(_) => self.start_dialogue(Task::ChangeUser(packet)),
-            Command::ProcessKill(id) => match self.core.pass_firewall(&config, b"COM_PROCESS_KILL")
-            {
-                Ok(()) => self.start_dialogue(Task::Kill {
-                    id,
-                    query_only: false,
-                    sequence,
-                    rest: None,
-                }),
-                Err(refusal) => self
-                    .reply()
-                    .error(sequence, NodeError::Forbidden.with(refusal.to_string())),
+            Command::ResetConnection => Dispatched::ResetSession,
+            Command::ChangeUser(_) => Dispatched::ChangeUser,
+            Command::ProcessKill(id) => match self.pass_firewall(config, b"COM_PROCESS_KILL") {
+                Ok(()) => Dispatched::Kill(Kill::new(id, false, sequence, None)),
+                Err(error) => self.refuse(sequence, error),
             },
             Command::Other(binlog::DUMP | binlog::DUMP_GTID | binlog::REGISTER_REPLICA)
-                if !self.entry.is_private.get() =>
+                if !is_private() =>
             {
-                self.start_dialogue(Task::Replicate(packet))
+                Dispatched::Replicate
             }
-            // A server gives the same error for an unknown option.
-            Command::SetOption(_) => self.reply().error(
-                packet.sequence,
-                NodeError::UnknownCommand.with("Unknown command"),
-            ),
-            Command::Other(_) => self.reply().refuse_command(&packet),
+            Command::Other(_) => Dispatched::Done(self.reply().refuse_command(packet)),
         }
+    }
+
+    pub(super) fn reply(&mut self) -> Reply<'_> {
+        Reply::new(self.client, self.core, self.state)
+    }
+
+    #[cold]
+    pub(super) fn refuse(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Dispatched {
+        Dispatched::Done(self.reply().error(sequence, error))
+    }
+
+    #[cold]
+    fn refuse_malformed(&mut self, packet: &CommandPacket) -> Dispatched {
+        self.core.stats().unexpected_packets.add(1);
+        let command = packet.payload().first().copied();
+        if command.is_some_and(has_no_response) {
+            return Dispatched::Done(Next::Wait);
+        }
+        self.refuse(packet.sequence, NodeError::Malformed)
+    }
+
+    /// Checks a command without SQL text against the firewall, by the command's `name`.
+    fn pass_firewall(&self, config: &Snapshot, name: &[u8]) -> Result<(), ErrorMessage> {
+        let passed = self.core.pass_firewall(config, name);
+        passed.map_err(|refusal| NodeError::Forbidden.with(refusal.to_string()))
     }
 
     /// Handles COM_REFRESH. Like FLUSH, it commits an open transaction.
     #[cold]
-    fn refresh(&mut self, packet: CommandPacket, flags: u8, config: &Snapshot) -> Next {
+    fn refresh(&mut self, sequence: u8, flags: u8, config: &Snapshot) -> Dispatched {
         /// RESET REPLICA and RESET MASTER. They destroy data, and no query rule could stop them.
         const RESETS: u8 = 64 | 128;
-        let sequence = packet.sequence;
         if flags & RESETS != 0 {
             let text = "quorumsql does not support COM_REFRESH with REFRESH_MASTER or REFRESH_SLAVE: use the RESET statement";
-            return self
-                .reply()
-                .error(sequence, NodeError::NotSupported.with(text));
+            return self.refuse(sequence, NodeError::NotSupported.with(text));
         }
-        if let Err(refusal) = self.core.pass_firewall(config, b"COM_REFRESH") {
-            return self
-                .reply()
-                .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
+        if let Err(error) = self.pass_firewall(config, b"COM_REFRESH") {
+            return self.refuse(sequence, error);
         }
         // An OK would tell the client that the lost transaction is committed.
         if self.state.transaction.is_lost() {
             let error = self.state.transaction.report_loss(&StatementFacts::new());
-            return self.reply().error(sequence, error);
+            return self.refuse(sequence, error);
         }
-        self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
+        Dispatched::without_text(ServerCommand::Query, StatementFacts::new())
     }
 
     /// Handles COM_INIT_DB. Only a server knows whether the schema exists and may be used. The
     /// server keeps the previous statement's warnings and reports their count in its response.
-    fn init_db(&mut self, packet: CommandPacket, schema: String) -> Next {
+    fn init_db(&mut self, sequence: u8, schema: String) -> Dispatched {
         self.core.stats().init_dbs.add(1);
         // Report a lost transaction here. A server's response would say that no transaction is
         // open, and MariaDB's drivers would then skip their COMMIT.
         if self.state.transaction.is_lost() {
             let error = self.state.transaction.report_loss(&StatementFacts::new());
-            let _told = self.reply().error(packet.sequence, error);
-            return Next::End;
+            let _told = self.reply().error(sequence, error);
+            return Dispatched::Done(Next::End);
         }
         if self.identity.is_locked_out(&self.core.origin, &schema) {
-            return self.reply().refuse_schema(packet.sequence, &schema);
+            return Dispatched::Done(self.reply().refuse_schema(sequence, &schema));
         }
-        self.run_without_rules(packet, ServerCommand::Query, use_facts(schema))
+        Dispatched::without_text(ServerCommand::Query, use_facts(schema))
+    }
+}
+
+/// The facts of a command that neither reads nor changes data.
+fn neutral_facts() -> StatementFacts {
+    StatementFacts {
+        class: StatementClass::Neutral,
+        ..StatementFacts::new()
     }
 }
 

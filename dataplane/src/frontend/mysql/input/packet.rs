@@ -4,13 +4,14 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use quorumsql_io::driver::SLICE;
-use quorumsql_io::{Chunk, ChunkPool};
+use quorumsql_io::{Chunk, ChunkPool, Link};
 use quorumsql_policy::pipeline::long::{LongScan, ScanOrder};
 use quorumsql_servers::backend::mysql::Backend;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{CommandSkipper, HEADER_LEN, Header, decode_packet};
 use quorumsql_wire::mysql::{PacketWriter, WireError};
 
+use crate::frontend::drive::BACKLOG;
 use crate::worker::scanner::LongMessage;
 
 /// A client's command as it was received, including the packet headers.
@@ -120,21 +121,68 @@ impl CommandPacket {
 /// The client's input that is not handled yet.
 #[derive(Default)]
 pub(crate) struct ClientInput {
-    pub(crate) bytes: Option<Chunk>,
-    /// The command before `bytes`, whose long text has just been scanned.
-    pub(crate) scanned: Option<Box<CommandPacket>>,
-    /// The client has sent too much, and its bytes are dropped until it awaits an answer.
-    pub(crate) refused: Option<Box<CommandSkipper>>,
+    bytes: Option<Chunk>,
+    front: Front,
+}
+
+/// The command at the front of the input.
+#[derive(Default)]
+enum Front {
+    /// The next command begins with the first byte.
+    #[default]
+    Unread,
+    /// The command precedes the bytes, and its long text has just been scanned.
+    Scanned(Box<CommandPacket>),
+    /// The command is too large, and its bytes are dropped until the client awaits an answer.
+    Refused(Box<CommandSkipper>),
 }
 
 impl ClientInput {
+    /// The buffer to which the client's bytes are appended.
+    #[inline]
+    pub(crate) fn buffer(&mut self) -> &mut Option<Chunk> {
+        &mut self.bytes
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_none() && matches!(self.front, Front::Unread)
+    }
+
+    /// Whether a command may be ready. None is begun while the `client` does not read its answers.
+    #[inline]
+    pub(crate) fn may_have_command(&self, client: &Link) -> bool {
+        let may_read = self.bytes.is_some() && client.unsent() <= BACKLOG;
+        may_read || matches!(self.front, Front::Scanned(_))
+    }
+
+    #[inline]
+    pub(crate) fn is_refusing(&self) -> bool {
+        matches!(self.front, Front::Refused(_))
+    }
+
+    /// Makes `packet`, whose text has been scanned, the next command again.
+    pub(crate) fn put_back(&mut self, packet: CommandPacket) {
+        debug_assert!(matches!(self.front, Front::Unread));
+        self.front = Front::Scanned(Box::new(packet));
+    }
+
+    /// Returns the unread bytes to the `client`'s link, for a dialogue that reads the link itself.
+    pub(crate) fn return_to(&mut self, client: &mut Link) {
+        if let Some(chunk) = self.bytes.take() {
+            client.unread(chunk);
+        }
+    }
+
     /// The next command, if it is complete. `limit` bounds its payload.
     pub(crate) fn next(
         &mut self,
         limit: usize,
         chunks: &ChunkPool,
     ) -> Result<Option<CommandPacket>, WireError> {
-        if let Some(packet) = self.scanned.take() {
+        debug_assert!(!self.is_refusing(), "a refused command is the last");
+        if matches!(self.front, Front::Scanned(_))
+            && let Front::Scanned(packet) = std::mem::take(&mut self.front)
+        {
             return Ok(Some(*packet));
         }
         let Some(mut chunk) = self.bytes.take() else {
@@ -175,7 +223,12 @@ impl ClientInput {
     /// Drops what has arrived of a refused command. Returns the sequence id of its answer once the
     /// client awaits that.
     pub(crate) fn skip_refused(&mut self) -> Option<u8> {
-        let skipper = self.refused.get_or_insert_default();
+        if !self.is_refusing() {
+            self.front = Front::Refused(Box::default());
+        }
+        let Front::Refused(skipper) = &mut self.front else {
+            return None;
+        };
         let mut chunk = self.bytes.take()?;
         let (skipped, answer) = skipper.skip(&chunk);
         chunk.advance(skipped);

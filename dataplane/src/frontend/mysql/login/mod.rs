@@ -1,5 +1,5 @@
-//! The login of a MySQL client. The authentication exchange is in
-//! `quorumsql_wire::mysql::server_auth`.
+//! The login of a MySQL client, from the [`greeting`] to the first OK, and a later change of user
+//! ([`users`]). The authentication exchange is in `quorumsql_wire::mysql::server_auth`.
 
 pub(super) mod accounts;
 pub(super) mod greeting;
@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::mapping::Mapping;
+use quorumsql_config::origin::Origin;
 use quorumsql_config::{Protocol, User, Variables};
 use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::AuditEvent;
@@ -25,18 +26,43 @@ use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
 use super::reply::send_packets;
+use super::session::{ClientSide, MysqlSession};
 use super::state::SessionState;
-use super::{MysqlCore, MysqlIdentity, MysqlSession, MysqlWorker};
+use super::{MysqlCore, MysqlWorker};
+use crate::client_limits::Permit;
 use crate::frontend::{PendingLogin, accept_tls, login_with_timeout, read_proxy_header};
 use crate::private::split_user;
 use crate::session::DefaultHostgroup;
 use crate::session::parts::ServerAccount;
 use greeting::{ServerProfile, profile};
 use proof::{Attempt, LoginWire};
-use users::schema_refusal;
+use users::{apply_user_options, schema_refusal};
 
 /// The most bytes of a client's `program_name` that its session keeps.
 const MAX_PROGRAM_BYTES: usize = 64;
+
+/// The client's user, and the session's permits under the node's and the user's connection limits.
+pub(crate) struct MysqlIdentity {
+    user: Arc<User>,
+    _permit: Permit,
+    user_permit: Permit,
+    /// The scramble of the greeting, with which the client proves a change of user.
+    scramble: Scramble,
+}
+
+impl MysqlIdentity {
+    pub(crate) fn user(&self) -> &User {
+        &self.user
+    }
+
+    /// Whether `schema_locked` keeps the session out of `schema`.
+    pub(crate) fn is_locked_out(&self, origin: &Origin, schema: &str) -> bool {
+        let user = &self.user;
+        // Without a `default_schema`, the session is locked to the first schema that it enters.
+        let own = (user.default_schema.as_deref()).unwrap_or(&origin.schema);
+        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
+    }
+}
 
 /// Runs the handshake with a client. Returns the new session, or `None` if the login has failed.
 pub(super) async fn log_in(pending: PendingLogin<MysqlWorker>) -> Option<Box<MysqlSession>> {
@@ -288,15 +314,12 @@ impl PendingLogin<MysqlWorker> {
             user.sharing,
         );
         core.apply_mapping(user, mapping);
-        Box::new(MysqlSession::new(
+        let client = ClientSide {
             link,
-            session,
-            core,
-            worker,
-            identity,
+            entry: session,
             capabilities,
-            state,
-        ))
+        };
+        Box::new(MysqlSession::new(client, core, worker, identity, state))
     }
 }
 
@@ -326,29 +349,31 @@ pub(crate) fn pool_key(
 }
 
 /// Ends a login with its OK packet, and prepares the session for its first command.
-fn welcome(mut client: Box<MysqlSession>, sequence: u8, info: &str) -> Box<MysqlSession> {
+fn welcome(mut session: Box<MysqlSession>, sequence: u8, info: &str) -> Box<MysqlSession> {
+    let MysqlSession {
+        client,
+        core,
+        state,
+        identity,
+        ..
+    } = &mut *session;
     let ok = OkPacket {
         info: info.as_bytes(),
-        status: client.state.first_autocommit.login_modes(),
+        status: state.first_autocommit.login_modes(),
         ..OkPacket::default()
     };
     send_packets(&mut client.link, sequence, |packets| {
         packets.packet(|out| ok.encode(0, out))
     });
-    client.log().audit(&client.link, AuditEvent::Connect);
+    client.audit(core, AuditEvent::Connect);
     // From here on, only the link knows of compression.
-    let level = client.core.variables().protocol.compression_level;
+    let level = core.variables().protocol.compression_level;
     compression::start(&mut client.link, Role::Server, client.capabilities, level);
     client.capabilities = client.capabilities.without(Capabilities::COMPRESSION);
-    client
-        .state
-        .apply_user_options(&mut client.core, &client.entry, &client.identity.user);
-    client
-        .state
-        .quoting
-        .guess(&client.core, &client.state.statements);
-    client.arm_timer();
-    client
+    apply_user_options(state, core, &client.entry, &identity.user);
+    state.quoting.guess(core, &state.statements);
+    session.arm_timer();
+    session
 }
 
 /// The error text for a client that asks for compression although it was not offered. PHP's driver

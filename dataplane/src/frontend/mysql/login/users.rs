@@ -1,11 +1,11 @@
 //! A session's user: its options, COM_CHANGE_USER and COM_RESET_CONNECTION.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_config::mapping::Mapping;
-use quorumsql_config::origin::Origin;
 use quorumsql_config::{Protocol, User, UserSharing};
 use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::AuditEvent;
@@ -16,7 +16,6 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
 use quorumsql_servers::sharing::Lookup;
-use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::ChangeUser;
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -24,62 +23,74 @@ use quorumsql_wire::mysql::server_auth::FirstReply;
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
 use super::proof::{Attempt, LoginWire};
-use super::{first_schema, pool_key};
+use super::{MysqlIdentity, first_schema, pool_key};
 use crate::frontend::drive::Next;
+use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::input::commands::use_facts;
-use crate::frontend::mysql::input::packet::CommandPacket;
+use crate::frontend::mysql::reply::Reply;
+use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
-use crate::frontend::mysql::{MysqlCore, MysqlIdentity, MysqlSession};
 use crate::worker::session::SessionEntry;
 
 /// The longest wait for a server to confirm a new schema. After that, the first statement reports
 /// any error.
 const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
 
-impl MysqlSession {
-    /// Restores the state after login, except for the user and the schema. The connection is reset
-    /// or given back.
-    pub(crate) async fn reset_session(&mut self, sequence: u8) -> Next {
-        self.end_server_session().await;
+/// The parts of a session that a change of user or a reset replaces.
+pub(crate) struct UserChange<'a> {
+    pub(crate) client: &'a mut ClientSide,
+    pub(crate) core: &'a mut MysqlCore,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) identity: &'a mut MysqlIdentity,
+}
+
+/// The user that a COM_CHANGE_USER has proved, and that the session is yet to become.
+pub(crate) struct ProvenUser<'a> {
+    user: Arc<User>,
+    change: ChangeUser<'a>,
+    mapping: Mapping<'a>,
+    login: ServerLogin,
+    /// The `info` and the sequence id of the OK packet.
+    info: String,
+    sequence: u8,
+}
+
+impl UserChange<'_> {
+    fn reply(&mut self) -> Reply<'_> {
+        Reply::new(self.client, self.core, self.state)
+    }
+
+    /// Restores the state after login, except for the user and the schema. The session must have
+    /// ended on its server.
+    pub(crate) fn reset(&mut self, sequence: u8) -> Next {
         self.state.reset(&self.core.origin.schema);
-        self.state
-            .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
+        apply_user_options(
+            self.state,
+            self.core,
+            &self.client.entry,
+            &self.identity.user,
+        );
         self.reply().ok(sequence, "")
     }
 
-    /// Authenticates the client again. A refusal closes the connection, as on a server.
-    pub(crate) async fn change_user(&mut self, packet: &CommandPacket) -> Next {
-        let Ok(Command::ChangeUser(body)) = Command::decode(packet.payload()) else {
-            return Next::End;
-        };
-        // Bytes after the command belong to the authentication.
-        if let Some(chunk) = self.input.bytes.take() {
-            self.link.unread(chunk);
-        }
-        let limit = self.core.variables().connect_timeout_client;
-        let ticker = self.core.ctx.ticker().clone();
-        match ticker
-            .guard(limit, Box::pin(self.try_change_user(body, packet.sequence)))
-            .await
-        {
-            Ok(Some(next)) => next,
-            Ok(None) | Err(_) => Next::End,
-        }
-    }
-
-    /// Returns `None` if the client was refused or has gone.
-    async fn try_change_user(&mut self, body: &[u8], sequence: u8) -> Option<Next> {
+    /// Authenticates the client again. Returns `None` if the client was refused or has gone.
+    pub(crate) async fn authenticate<'a>(
+        &mut self,
+        config: &'a Rc<Snapshot>,
+        body: &'a [u8],
+        sequence: u8,
+    ) -> Option<ProvenUser<'a>> {
         let mut wire = LoginWire {
-            link: &mut self.link,
+            link: &mut self.client.link,
             sequence,
             ctx: &self.core.ctx,
-            attempt: Attempt::new(&self.entry, AuditEvent::ChangeUserRefused),
+            attempt: Attempt::new(&self.client.entry, AuditEvent::ChangeUserRefused),
         };
-        let Ok(change) = ChangeUser::decode(body, self.capabilities) else {
+        let Ok(change) = ChangeUser::decode(body, self.client.capabilities) else {
             return wire.refuse(NodeError::BadHandshake);
         };
         wire.attempt.asks_for(change.user, change.schema);
-        let config = self.core.ctx.config();
+
         let name = String::from_utf8_lossy(change.user).into_owned();
         let first = FirstReply {
             offered: None,
@@ -88,7 +99,7 @@ impl MysqlSession {
             reply: change.auth,
             secure: wire.link.is_secure(),
         };
-        let (user, proof) = wire.prove(&config, &name, first).await?;
+        let (user, proof) = wire.prove(config, &name, first).await?;
         // A client that keeps its user keeps its permit.
         if user.name != self.identity.user.name {
             self.identity.user_permit = wire.user_permit(&user)?;
@@ -96,10 +107,29 @@ impl MysqlSession {
         if let Some(text) = schema_refusal(&user, change.schema) {
             return wire.refuse(NodeError::SchemaLocked.with(text));
         }
-        let info = wire.login_info(&config, &proof, &self.identity.scramble);
+        let info = wire.login_info(config, &proof, &self.identity.scramble);
         let (mapping, login) = wire.map(&config.mysql, &user, proof)?;
-        let sequence = wire.sequence;
-        self.end_server_session().await;
+        Some(ProvenUser {
+            user,
+            change,
+            mapping,
+            login,
+            info,
+            sequence: wire.sequence,
+        })
+    }
+
+    /// Becomes the `proven` user, unless a server refuses the user or its schema. The session must have
+    /// ended on its server.
+    pub(crate) async fn finish(&mut self, config: &Snapshot, proven: ProvenUser<'_>) -> Next {
+        let ProvenUser {
+            user,
+            change,
+            mapping,
+            login,
+            info,
+            sequence,
+        } = proven;
         let schema = first_schema(
             change.schema,
             &user,
@@ -113,17 +143,24 @@ impl MysqlSession {
         let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
         self.become_user(user, login, &mapping, &schema, charset);
         if !is_same && !schema.is_empty() {
-            let asked = Box::pin(self.core.refusal_of_schema(&self.entry, &schema, &config));
+            let asked = Box::pin(
+                self.core
+                    .refusal_of_schema(&self.client.entry, &schema, config),
+            );
             if let Ok(Some(refusal)) = self.core.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
-                self.log().audit(&self.link, AuditEvent::ChangeUserRefused);
+                self.client.audit(self.core, AuditEvent::ChangeUserRefused);
                 let _told = self.reply().payload(sequence, &refusal);
-                return None;
+                return Next::End;
             }
         }
-        self.state
-            .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
-        self.log().audit(&self.link, AuditEvent::ChangeUser);
-        Some(self.reply().ok(sequence, &info))
+        apply_user_options(
+            self.state,
+            self.core,
+            &self.client.entry,
+            &self.identity.user,
+        );
+        self.client.audit(self.core, AuditEvent::ChangeUser);
+        self.reply().ok(sequence, &info)
     }
 
     fn become_user(
@@ -134,16 +171,16 @@ impl MysqlSession {
         schema: &str,
         charset: u8,
     ) {
-        let origin = self
-            .core
-            .ctx
-            .origin(&self.link, &user.name, schema, mapping.is_looked_up);
-        self.entry.set_origin(&origin);
+        let origin =
+            self.core
+                .ctx
+                .origin(&self.client.link, &user.name, schema, mapping.is_looked_up);
+        self.client.entry.set_origin(&origin);
         self.core.origin = origin;
         self.core.account.key = pool_key(
             &self.core.account.pool,
             &user.name,
-            self.capabilities,
+            self.client.capabilities,
             charset,
         );
         self.core.account.login = ServerLogin { charset, ..login };
@@ -193,51 +230,6 @@ impl MysqlCore {
     }
 }
 
-impl MysqlIdentity {
-    /// Whether `schema_locked` keeps the session out of `schema`.
-    pub(crate) fn is_locked_out(&self, origin: &Origin, schema: &str) -> bool {
-        let user = &self.user;
-        // Without a `default_schema`, the session is locked to the first schema that it enters.
-        let own = (user.default_schema.as_deref()).unwrap_or(&origin.schema);
-        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
-    }
-}
-
-impl SessionState {
-    /// Applies the user's options after a login, a change of user or a reset.
-    pub(crate) fn apply_user_options(
-        &mut self,
-        core: &mut MysqlCore,
-        entry: &SessionEntry,
-        user: &User,
-    ) {
-        core.follow_accounts();
-        core.account.login.awaits_poll = true;
-        // The node's own clients count on autocommit, whatever the server's default is.
-        if entry.is_private.get() {
-            self.first_autocommit.settle();
-        }
-        if let Some(level) = user.options.isolation {
-            self.apply(&SettingChanges {
-                variables: vec![(ISOLATION, level.as_str().into())],
-                ..SettingChanges::default()
-            });
-        }
-        if core.ctx.config().mysql.forwards_fast(user, &core.origin) {
-            entry.is_dedicated.set(true);
-            core.default_hostgroup.set_fixed(true);
-            // No other client gets the connection, so stored code may leave anything there.
-            core.lookup = Lookup::new(UserSharing::Always);
-            core.account.login.born = DEDICATED;
-            self.affinity.note_hidden_state(Pin::FastForward);
-        } else if entry.is_dedicated.replace(false) {
-            core.default_hostgroup.set_fixed(false);
-            core.lookup = Lookup::new(user.sharing);
-            core.account.login.born = 0;
-        }
-    }
-}
-
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(crate) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
     let own = user
@@ -250,4 +242,37 @@ pub(crate) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String
 
 pub(crate) fn locked(user: &str, schema: &str) -> String {
     format!("Access denied for user '{user}' to database '{schema}': the user has schema_locked")
+}
+
+/// Applies the user's options after a login, a change of user or a reset.
+pub(crate) fn apply_user_options(
+    state: &mut SessionState,
+    core: &mut MysqlCore,
+    entry: &SessionEntry,
+    user: &User,
+) {
+    core.follow_accounts();
+    core.account.login.awaits_poll = true;
+    // The node's own clients count on autocommit, whatever the server's default is.
+    if entry.is_private.get() {
+        state.first_autocommit.settle();
+    }
+    if let Some(level) = user.options.isolation {
+        state.apply(&SettingChanges {
+            variables: vec![(ISOLATION, level.as_str().into())],
+            ..SettingChanges::default()
+        });
+    }
+    if core.ctx.config().mysql.forwards_fast(user, &core.origin) {
+        entry.is_dedicated.set(true);
+        core.default_hostgroup.set_fixed(true);
+        // No other client gets the connection, so stored code may leave anything there.
+        core.lookup = Lookup::new(UserSharing::Always);
+        core.account.login.born = DEDICATED;
+        state.affinity.note_hidden_state(Pin::FastForward);
+    } else if entry.is_dedicated.replace(false) {
+        core.default_hostgroup.set_fixed(false);
+        core.lookup = Lookup::new(user.sharing);
+        core.account.login.born = 0;
+    }
 }

@@ -5,50 +5,19 @@ use quorumsql_observe::stats::inventory::{
 };
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::backend::mysql::Mysql;
-use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::{HOLDS, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::InsertId;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
 
-use crate::frontend::mysql::request::{Request, ServerCommand};
-use crate::frontend::mysql::{MysqlSession, Phase, Task};
+use crate::frontend::mysql::acquire::connection::HeldServer;
+use crate::frontend::mysql::acquire::giving_way::may_give_way;
+use crate::frontend::mysql::answer::{check, ids};
+use crate::frontend::mysql::plan::drain;
+use crate::frontend::mysql::request::ServerCommand;
+use crate::frontend::mysql::session::{MysqlSession, Phase, Task};
 use crate::session::parts::{Wait, describe_held};
 use crate::worker::inspect::{Inspect, OpenTransaction, ServerIds};
-
-impl Phase {
-    /// The request that a server is answering.
-    fn request(&self) -> Option<&Request> {
-        match self {
-            Self::Running(running) => Some(&running.request),
-            Self::Queued(queued) => Some(&queued.request),
-            Self::Idle | Self::Dialogue(_) => None,
-        }
-    }
-
-    /// The connection of the running request, or on which the next dialogue finishes one.
-    pub(crate) fn connection(&self) -> Option<&PooledConnection<Mysql>> {
-        let Self::Dialogue(task) = self else {
-            return self.server();
-        };
-        match &**task {
-            Task::QuerySessionState(running, _)
-            | Task::Announce(running, _)
-            | Task::Upload(running, _)
-            | Task::Prove(running) => Some(&running.server),
-            Task::Check(server) | Task::GiveWay(server) | Task::GiveBack(server) => Some(server),
-            _ => None,
-        }
-    }
-
-    /// The connection of the running request.
-    fn server(&self) -> Option<&PooledConnection<Mysql>> {
-        if let Self::Running(running) = self {
-            Some(&running.server)
-        } else {
-            None
-        }
-    }
-}
 
 impl Inspect for MysqlSession {
     fn summary(&self) -> SessionSummary {
@@ -60,7 +29,7 @@ impl Inspect for MysqlSession {
         } else {
             self.phase
                 .server()
-                .or(self.held.as_ref())
+                .or(self.held.get())
                 .map(PooledConnection::hostgroup)
                 .or(self
                     .phase
@@ -89,34 +58,40 @@ impl Inspect for MysqlSession {
             return true;
         }
         if affinity.pins.has(Pin::FoundRows) {
-            return self.entry.was_just_active(self.core.ctx.ticker());
+            return self.client.entry.was_just_active(self.core.ctx.ticker());
         }
         // The session asks for its state and its insert id within a tick. Losing the connection
         // before that would end the session, or lose the id.
-        self.state.has_question()
-            || self.state.may_give_way() && affinity.pins.intersects(VARIABLE_HOLDS)
+        check::has_question(affinity)
+            || may_give_way(&self.state) && affinity.pins.intersects(VARIABLE_HOLDS)
             || affinity.insert_id != InsertId::Unchanged && !affinity.pins.is_hard()
     }
 
     fn transaction(&self) -> Option<OpenTransaction> {
-        self.open_transaction()
+        let is_open = drain::has_transaction(&self.state);
+        match &self.phase {
+            // A client that works through a result row by row sets the pace itself.
+            Phase::Running(_) if is_open && self.client.link.unsent() > 0 => {
+                Some(OpenTransaction::Idle)
+            }
+            Phase::Running(running) => (is_open || drain::may_begin(&self.state, &running.request))
+                .then_some(OpenTransaction::Busy),
+            Phase::Idle | Phase::Queued(_) | Phase::Dialogue(_) => {
+                is_open.then_some(OpenTransaction::Idle)
+            }
+        }
     }
 
     fn server_ids(&self) -> ServerIds {
-        let in_hand = self.connection_in_hand();
-        let is_kept = |server: &&PooledConnection<Mysql>| {
-            self.state.affinity.pins.is_hard() || server.is_reserved()
-        };
-        let reserved = || {
-            let hostgroup = || self.core.default_hostgroup.get();
-            self.core
-                .account
-                .pool
-                .reserved_id(self.entry.holder(), hostgroup)
-        };
+        let in_hand = connection_in_hand(&self.phase, &self.held, self.state.affinity.pins);
         let id = |server: &PooledConnection<Mysql>| server.state.thread_id;
         ServerIds {
-            kept: in_hand.filter(is_kept).map(id).or_else(reserved),
+            kept: ids::kept_id(
+                &self.core,
+                &self.client.entry,
+                in_hand,
+                self.state.affinity.pins,
+            ),
             in_hand: in_hand.map(id),
             parked: self
                 .core
@@ -126,7 +101,7 @@ impl Inspect for MysqlSession {
                 .collect(),
             taken_over_at: (self.core.parking.iter().map(|parked| &parked.server))
                 .chain(in_hand)
-                .filter_map(|server| server.state.tenure.taken_over_by(self.entry.id()))
+                .filter_map(|server| server.state.tenure.taken_over_by(self.client.entry.id()))
                 .max(),
         }
     }
@@ -140,20 +115,22 @@ impl Inspect for MysqlSession {
         };
         if let Phase::Queued(queued) = &self.phase {
             let tickets = &self.state.affinity.tickets;
-            (queued.place).with_connection(|server| describe_held(server, tickets, &[], row));
+            queued
+                .place()
+                .with_connection(|server| describe_held(server, tickets, &[], row));
         }
-        if self.entry.is_fast_forward() {
+        if self.client.entry.is_fast_forward() {
             row.command = crate::frontend::tunnel::FAST_FORWARD;
         }
         let (Some(server), affinity) = (
-            self.phase.server().or(self.held.as_ref()),
+            self.phase.server().or(self.held.get()),
             &self.state.affinity,
         ) else {
             return;
         };
 
         if row.command == "Sleep" {
-            let last = self.entry.last_statement.borrow();
+            let last = self.client.entry.last_statement.borrow();
             row.last_statement = last.as_ref().map(|facts| excerpt(&facts.digest_text));
         }
 
@@ -178,7 +155,7 @@ impl Inspect for MysqlSession {
                 self.core.account.key.hash(),
                 statement.bound.text.hash,
                 || PreparedRow {
-                    user: self.identity.user.name.clone(),
+                    user: self.identity.user().name.clone(),
                     schema: statement.bound.text.schema.to_string(),
                     digest: statement.scanned.digest,
                     text: excerpt(&statement.scanned.digest_text),
@@ -192,29 +169,28 @@ impl Inspect for MysqlSession {
             self.core.account.key.hash(),
             self.phase
                 .server()
-                .or(self.held.as_ref())
+                .or(self.held.get())
                 .into_iter()
                 .flat_map(|server| server.state.prepared.keys()),
         );
     }
 }
 
-impl MysqlSession {
-    /// The connection that the session uses or holds, unless the next dialogue may give it to
-    /// another client.
-    fn connection_in_hand(&self) -> Option<&PooledConnection<Mysql>> {
-        match &self.phase {
-            Phase::Idle => self.held.as_ref(),
-            Phase::Running(running) => Some(&running.server),
-            Phase::Queued(_) => None,
-            Phase::Dialogue(task) => match &**task {
-                Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
-                Task::ChangeUser(_) | Task::Replicate(_) => None,
-                _ => (self.phase.connection()).or(self
-                    .held
-                    .as_ref()
-                    .filter(|_| self.state.affinity.pins.is_hard())),
-            },
-        }
+/// The connection that the session uses or holds, unless the next dialogue may give it to
+/// another client.
+fn connection_in_hand<'a>(
+    phase: &'a Phase,
+    held: &'a HeldServer,
+    pins: PinSet,
+) -> Option<&'a PooledConnection<Mysql>> {
+    match phase {
+        Phase::Idle => held.get(),
+        Phase::Running(running) => Some(&running.server),
+        Phase::Queued(_) => None,
+        Phase::Dialogue(task) => match &**task {
+            Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
+            Task::ChangeUser(_) | Task::Replicate(_) => None,
+            _ => phase.connection().or(held.get().filter(|_| pins.is_hard())),
+        },
     }
 }

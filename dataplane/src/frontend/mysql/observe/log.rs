@@ -67,59 +67,57 @@ pub(crate) fn is_observed(
         || variables.options.observed_length.is_some_and(fits)
 }
 
-impl SessionState {
-    /// Begins the trace of a planned statement. `rule` is the `log` column of the matching rules.
-    #[cold]
-    pub(crate) fn log_plan(
-        &self,
-        core: &MysqlCore,
-        entry: &SessionEntry,
-        variables: &Variables,
-        (packet, command): (&CommandPacket, &ServerCommand),
-        facts: &Rc<KnownStatement>,
-        rule: Option<bool>,
-    ) {
-        // End the previous trace: the session is not idle between a KILL and the rest of its text.
-        entry.log.rest();
-        let (kind, id) = match command {
-            ServerCommand::Prepare { id, .. } => (EventKind::Prepare, Some(*id)),
-            ServerCommand::Execute { id, .. } => (EventKind::Execute, Some(*id)),
-            _ => (EventKind::Query, None),
-        };
-        let prepared = command
-            .statement(&self.statements)
-            .map(|bound| &*bound.text.sql);
-        let sql = prepared.unwrap_or_else(|| &packet.payload()[1..]);
-        let statement = core
-            .log(entry)
-            .statement(variables, kind, (sql, facts), rule);
-        let Some(mut statement) = statement.filter(Statement::is_wanted) else {
-            return;
-        };
-        statement.id = id;
-        statement.bind(|| parameters(self, packet, id?));
-        core.log(entry).plan(statement);
-        entry.log.with(|trace| {
-            trace.start_planned(kind);
-        });
-    }
+/// Begins the trace of a planned statement. `rule` is the `log` column of the matching rules.
+#[cold]
+pub(crate) fn log_plan(
+    state: &SessionState,
+    core: &MysqlCore,
+    entry: &SessionEntry,
+    variables: &Variables,
+    (packet, command): (&CommandPacket, &ServerCommand),
+    facts: &Rc<KnownStatement>,
+    rule: Option<bool>,
+) {
+    // End the previous trace: the session is not idle between a KILL and the rest of its text.
+    entry.log.rest();
+    let (kind, id) = match command {
+        ServerCommand::Prepare { id, .. } => (EventKind::Prepare, Some(*id)),
+        ServerCommand::Execute { id, .. } => (EventKind::Execute, Some(*id)),
+        _ => (EventKind::Query, None),
+    };
+    let prepared = command
+        .statement(&state.statements)
+        .map(|bound| &*bound.text.sql);
+    let sql = prepared.unwrap_or_else(|| &packet.payload()[1..]);
+    let statement = core
+        .log(entry)
+        .statement(variables, kind, (sql, facts), rule);
+    let Some(mut statement) = statement.filter(Statement::is_wanted) else {
+        return;
+    };
+    statement.id = id;
+    statement.bind(|| parameters(state, packet, id?));
+    core.log(entry).plan(statement);
+    entry.log.with(|trace| {
+        trace.start_planned(kind);
+    });
+}
 
-    /// Counts a statement that the session has answered locally.
-    #[cold]
-    pub(crate) fn count_answered(
-        &self,
-        core: &MysqlCore,
-        entry: &SessionEntry,
-        config: &Snapshot,
-        facts: &KnownStatement,
-        started: Option<u64>,
-    ) {
-        if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-            count_kind(core.stats(), self, facts, true);
-        }
-        core.log(entry)
-            .count_local(config, (facts, facts.workload), started);
+/// Counts a statement that the session has answered locally.
+#[cold]
+pub(crate) fn count_answered(
+    state: &SessionState,
+    core: &MysqlCore,
+    entry: &SessionEntry,
+    config: &Snapshot,
+    facts: &KnownStatement,
+    started: Option<u64>,
+) {
+    if facts.command.is_some() || facts.class == StatementClass::LockingRead {
+        count_kind(core.stats(), state, facts, true);
     }
+    core.log(entry)
+        .count_local(config, (facts, facts.workload), started);
 }
 
 /// Counts a statement by its kind in `stats_mysql_global`. `is_answered` is true if the session

@@ -268,74 +268,72 @@ impl RowFinder {
     }
 }
 
-impl SessionState {
-    /// Starts to capture a request that the rules mirror.
-    #[cold]
-    pub(crate) fn begin_mirror(
-        &self,
-        core: &MysqlCore,
-        capabilities: Capabilities,
-        request: &mut Request,
-        plan: Rc<MirrorPlan>,
-    ) {
-        let payload = request.packet.payload();
-        let (has_long_data, has_cursor) = match request.command {
-            ServerCommand::Query => (false, false),
-            ServerCommand::Execute { id, .. } => (
-                self.long_data.of(id).next().is_some(),
-                payload.get(CURSOR_FLAGS) != Some(&0),
-            ),
-            _ => return,
-        };
-        // Session state rules out a copy. Without the session's temporary table, the copy would use
-        // the permanent table of that name, and stored code may have set any variable.
-        let cannot = self.affinity.has_untracked_state()
-            || self.affinity.pins.has_unseen_state()
-            || core.parking.is_used()
-            || self.affinity.pins.has(Pin::NextTransaction)
-            || payload[0] == byte::STMT_BULK_EXECUTE
-            || has_long_data
-            || payload.len() > MAX_STATEMENT;
-        let capture = Mirror::<MysqlCopy>::capture(core.scope(), plan, &request.facts, cannot);
-        request.mirrored = capture.map(|mut capture| {
-            if has_cursor {
-                capture.tally.forgo_comparison();
-            }
-            Box::new(Mirrored {
-                capture: *capture,
-                rows: RowFinder::new(capabilities),
-            })
-        });
-    }
-
-    /// Queues the copy of a request whose client has its answer.
-    #[cold]
-    pub(crate) fn end_mirror(
-        &self,
-        core: &MysqlCore,
-        mirror: &Mirror<MysqlCopy>,
-        request: &mut Request,
-        server: Server,
-        answer: &ServerResponse,
-    ) {
-        let Some(Mirrored { mut capture, .. }) = request.mirrored.take().map(|boxed| *boxed) else {
-            return;
-        };
-        note_answer(&mut capture.tally, answer);
-        if request.writes_implicitly() {
-            let plan = Rc::make_mut(&mut capture.plan);
-            assume_write(&request.config.mysql, plan, server.hostgroup);
+/// Starts to capture a request that the rules mirror.
+#[cold]
+pub(crate) fn begin_mirror(
+    state: &SessionState,
+    core: &MysqlCore,
+    capabilities: Capabilities,
+    request: &mut Request,
+    plan: Rc<MirrorPlan>,
+) {
+    let payload = request.packet.payload();
+    let (has_long_data, has_cursor) = match request.command {
+        ServerCommand::Query => (false, false),
+        ServerCommand::Execute { id, .. } => (
+            state.long_data.of(id).next().is_some(),
+            payload.get(CURSOR_FLAGS) != Some(&0),
+        ),
+        _ => return,
+    };
+    // Session state rules out a copy. Without the session's temporary table, the copy would use
+    // the permanent table of that name, and stored code may have set any variable.
+    let cannot = state.affinity.has_untracked_state()
+        || state.affinity.pins.has_unseen_state()
+        || core.parking.is_used()
+        || state.affinity.pins.has(Pin::NextTransaction)
+        || payload[0] == byte::STMT_BULK_EXECUTE
+        || has_long_data
+        || payload.len() > MAX_STATEMENT;
+    let capture = Mirror::<MysqlCopy>::capture(core.scope(), plan, &request.facts, cannot);
+    request.mirrored = capture.map(|mut capture| {
+        if has_cursor {
+            capture.tally.forgo_comparison();
         }
-        let copy = MysqlCopy::of(self, request, &capture.plan);
-        let leaves_state = request.may_leave_state() || request.basis.is_provisional();
-        mirror.submit(
-            core.scope(),
-            &core.account,
-            (capture, server),
-            copy,
-            leaves_state,
-        );
+        Box::new(Mirrored {
+            capture: *capture,
+            rows: RowFinder::new(capabilities),
+        })
+    });
+}
+
+/// Queues the copy of a request whose client has its answer.
+#[cold]
+pub(crate) fn end_mirror(
+    state: &SessionState,
+    core: &MysqlCore,
+    mirror: &Mirror<MysqlCopy>,
+    request: &mut Request,
+    server: Server,
+    answer: &ServerResponse,
+) {
+    let Some(Mirrored { mut capture, .. }) = request.mirrored.take().map(|boxed| *boxed) else {
+        return;
+    };
+    note_answer(&mut capture.tally, answer);
+    if request.writes_implicitly() {
+        let plan = Rc::make_mut(&mut capture.plan);
+        assume_write(&request.config.mysql, plan, server.hostgroup);
     }
+    let copy = MysqlCopy::of(state, request, &capture.plan);
+    let leaves_state = request.may_leave_state() || request.verdict.basis().is_provisional();
+    mirror.submit(
+        core.scope(),
+        &core.account,
+        (capture, server),
+        copy,
+        leaves_state,
+    );
 }
 
 #[cfg(test)]

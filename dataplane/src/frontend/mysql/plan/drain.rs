@@ -6,79 +6,69 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::Cutovers;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
+use super::admission;
+use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::{MysqlSession, Phase};
-use crate::worker::inspect::OpenTransaction;
+use crate::frontend::mysql::state::SessionState;
+use crate::worker::session::SessionEntry;
 use crate::worker::turn::{Intent, Turn};
 
-impl MysqlSession {
-    #[inline]
-    pub(crate) fn holds(&self) -> &Cutovers {
-        self.core.ctx.rows.cutovers(Protocol::Mysql)
-    }
+#[inline]
+pub(crate) fn cutovers(core: &MysqlCore) -> &Cutovers {
+    core.ctx.rows.cutovers(Protocol::Mysql)
+}
 
-    /// Whether `request` must wait before it begins a transaction.
-    #[cold]
-    pub(crate) fn must_await_turn(&self, request: &mut Request) -> bool {
-        if !self.holds().holds_transactions(request.route.hostgroup()) {
-            self.entry.turn.set(Turn::Free);
-            return false;
-        }
-        let intent = self.intent(request);
-        let must_wait = self.entry.must_await_turn(intent, &mut request.has_passed);
-        if must_wait {
-            // Open transactions may need the request's workload slot.
-            request.admission.withdraw();
-        }
-        must_wait
+/// Whether `request` must wait before it begins a transaction.
+#[cold]
+pub(crate) fn must_await_turn(
+    core: &MysqlCore,
+    entry: &SessionEntry,
+    state: &SessionState,
+    request: &mut Request,
+) -> bool {
+    if !cutovers(core).holds_transactions(request.route.hostgroup()) {
+        entry.turn.set(Turn::Free);
+        return false;
     }
+    let must_wait = entry.must_await_turn(intent(state, request), &mut request.has_passed);
+    if must_wait {
+        // Open transactions may need the request's workload slot.
+        request.admission.withdraw();
+    }
+    must_wait
+}
 
-    fn intent(&self, request: &Request) -> Intent {
-        let ends = matches!(
-            request.traits.class,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
-        );
-        if self.has_transaction() && ends && request.command.runs() {
-            Intent::End
-        } else if self.has_transaction() || self.state.locks(request) != SessionHolds::Nothing {
-            Intent::Continue
-        } else if self.may_begin(request) {
-            Intent::Begin
-        } else {
-            Intent::Autocommit
-        }
+fn intent(state: &SessionState, request: &Request) -> Intent {
+    let ends = matches!(
+        request.traits.class,
+        StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+    );
+    if has_transaction(state) && ends && request.command.runs() {
+        Intent::End
+    } else if has_transaction(state) || admission::locks(state, request) != SessionHolds::Nothing {
+        Intent::Continue
+    } else if may_begin(state, request) {
+        Intent::Begin
+    } else {
+        Intent::Autocommit
     }
+}
 
-    fn has_transaction(&self) -> bool {
-        let pins = self.state.affinity.pins;
-        pins.in_transaction() || pins.has(Pin::Uncommitted)
-    }
+pub(crate) fn has_transaction(state: &SessionState) -> bool {
+    let pins = state.affinity.pins;
+    pins.in_transaction() || pins.has(Pin::Uncommitted)
+}
 
-    /// Whether `request` may begin a transaction, if none is open.
-    fn may_begin(&self, request: &Request) -> bool {
-        let begins = match request.traits.class {
-            StatementClass::Transaction(Transaction::Begin { .. } | Transaction::TwoPhase) => true,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
-            | StatementClass::Empty
-            | StatementClass::Set
-            | StatementClass::Neutral
-            | StatementClass::Use => false,
-            _ => !self.state.settings.autocommit || request.traits.effects.contains(Effects::MULTI),
-        };
-        begins && request.command.runs() || self.state.transaction.is_deferred()
-    }
-
-    pub(crate) fn open_transaction(&self) -> Option<OpenTransaction> {
-        match &self.phase {
-            // A client that works through a result row by row sets the pace itself.
-            Phase::Running(_) if self.has_transaction() && self.link.unsent() > 0 => {
-                Some(OpenTransaction::Idle)
-            }
-            Phase::Running(running) => (self.has_transaction() || self.may_begin(&running.request))
-                .then_some(OpenTransaction::Busy),
-            Phase::Idle | Phase::Queued(_) | Phase::Dialogue(_) => {
-                self.has_transaction().then_some(OpenTransaction::Idle)
-            }
-        }
-    }
+/// Whether `request` may begin a transaction, if none is open.
+pub(crate) fn may_begin(state: &SessionState, request: &Request) -> bool {
+    let begins = match request.traits.class {
+        StatementClass::Transaction(Transaction::Begin { .. } | Transaction::TwoPhase) => true,
+        StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        | StatementClass::Empty
+        | StatementClass::Set
+        | StatementClass::Neutral
+        | StatementClass::Use => false,
+        _ => !state.settings.autocommit || request.traits.effects.contains(Effects::MULTI),
+    };
+    begins && request.command.runs() || state.transaction.is_deferred()
 }

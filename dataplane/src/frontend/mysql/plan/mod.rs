@@ -1,8 +1,13 @@
-//! The plan step: turns the pipeline's plan for a MySQL statement into a request or a local answer.
+//! The plan of a statement, and all that is decided before it asks for a connection.
+//!
+//! [`Planner`] asks the pipeline with the facts of [`sender`], and makes a request or a [`local`]
+//! answer. The request then passes a [`drain`], the catalog of stored code ([`sharing`]), the
+//! [`cache`], the workload limits ([`admission`]) and the [`fence`].
 
 pub(super) mod admission;
 pub(super) mod cache;
 pub(super) mod drain;
+pub(super) mod fence;
 pub(super) mod local;
 pub(super) mod mapping;
 pub(super) mod sender;
@@ -17,73 +22,59 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::route::RouteError;
 use quorumsql_policy::pipeline::rules::destination_for;
-use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_policy::pipeline::{Action, Plan};
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Basis, CodeEffects};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts};
 
+use super::acquire::connection::HeldServer;
 use super::answer::upload;
 use super::input::packet::CommandPacket;
-use super::observe::log::{count_kind, is_observed};
+use super::login::MysqlIdentity;
+use super::observe::log::{count_answered, count_kind, is_observed, log_plan};
+use super::observe::mirror::begin_mirror;
+use super::reply::Reply;
 use super::request::{Request, ServerCommand};
-use super::run::{Progress, Source};
+use super::send::nearest::NearestForm;
+use super::session::ClientSide;
 use super::state::SessionState;
-use super::{MysqlCore, MysqlSession};
-use crate::frontend::drive::Next;
+use super::{MysqlCore, MysqlWorker};
 use crate::session::parts::{Admission, Attempts, Cache, DeferredBegin, Route};
+use local::LocalOutcome;
 use sender::Sender;
+use sharing::Verdict;
 
 /// Statements with these effects reach a server only if [`may_be_sent`] allows it.
 const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
 
 /// A COM_QUERY, COM_STMT_PREPARE or COM_STMT_EXECUTE that is not planned yet.
 pub(crate) struct NewStatement {
-    packet: CommandPacket,
-    command: ServerCommand,
+    pub(crate) packet: CommandPacket,
+    pub(crate) command: ServerCommand,
     /// The scan of a prepared statement.
-    scanned: Option<Rc<KnownStatement>>,
-    config: Rc<Snapshot>,
+    pub(crate) scanned: Option<Rc<KnownStatement>>,
+    pub(crate) config: Rc<Snapshot>,
 }
 
-impl SessionState {
-    /// Scans the text of a COM_STMT_PREPARE.
-    pub(crate) fn scan(
-        &self,
-        core: &MysqlCore,
-        config: &Snapshot,
-        sql: &[u8],
-    ) -> Rc<KnownStatement> {
-        scan(&*core.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
-            self.texts().mode(sql, options)
-        })
-    }
+/// The parts of a session that a plan reads, and that a local answer changes.
+pub(crate) struct Planner<'a> {
+    pub(crate) client: &'a mut ClientSide,
+    pub(crate) core: &'a MysqlCore,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) held: &'a mut HeldServer,
+    pub(crate) identity: &'a MysqlIdentity,
+    pub(crate) worker: &'a MysqlWorker,
 }
 
-impl MysqlSession {
-    /// Starts to process a statement. `scanned` is the existing scan of a prepared statement.
-    #[inline]
-    pub(crate) fn on_statement(
-        &mut self,
-        packet: CommandPacket,
-        command: ServerCommand,
-        scanned: Option<Rc<KnownStatement>>,
-        config: Rc<Snapshot>,
-    ) -> Next {
-        let statement = NewStatement {
-            packet,
-            command,
-            scanned,
-            config,
-        };
-        self.run(Progress::Request(Source::New(statement))).into()
+impl Planner<'_> {
+    fn reply(&mut self) -> Reply<'_> {
+        Reply::new(self.client, self.core, self.state)
     }
 
-    /// Plans a statement. Breaks if the session has answered it without a server.
+    /// Plans a statement. Breaks if the statement needs no server.
     #[inline(always)]
-    pub(crate) fn plan(&mut self, statement: NewStatement) -> ControlFlow<Next, Request> {
+    pub(crate) fn plan(&mut self, statement: NewStatement) -> ControlFlow<LocalOutcome, Request> {
         let NewStatement {
             mut packet,
             command,
@@ -93,16 +84,16 @@ impl MysqlSession {
         self.core.stats().queries.add(1);
         let variables = config.variables(Protocol::Mysql);
         let is_timed = command.runs() && config.mysql.times_statements();
-        let started = (is_timed
+        let is_counted = is_timed
             && is_observed(
-                &self.core,
-                &self.entry,
-                &self.state,
+                self.core,
+                &self.client.entry,
+                self.state,
                 variables,
                 &packet,
                 &command,
-            ))
-        .then(micros);
+            );
+        let started = is_counted.then(micros);
         let Plan {
             facts,
             mut action,
@@ -111,7 +102,7 @@ impl MysqlSession {
             log,
         } = Sender::plan(self, &config, &packet, &command, scanned);
         if let Some(sql) = rewritten {
-            if self.state.adds_file(&packet.payload()[1..], &sql, &facts) {
+            if upload::adds_file(self.state.texts(), &packet.payload()[1..], &sql, &facts) {
                 action = Action::Refuse(RouteError::Rule(upload::REWRITTEN.into()));
             }
             packet.set_text(&sql);
@@ -120,17 +111,19 @@ impl MysqlSession {
             self.state.flag = next_flag;
         }
         self.state.warnings.before(&facts);
-        if self.log().is_on(variables) {
-            self.state.log_plan(
-                &self.core,
-                &self.entry,
+        if self.core.log(&self.client.entry).is_on(variables) {
+            log_plan(
+                self.state,
+                self.core,
+                &self.client.entry,
                 variables,
                 (&packet, &command),
                 &facts,
                 log,
             );
         }
-        self.entry
+        self.client
+            .entry
             .activity
             .replace((self.core.ctx.ticker().now(), Some(Rc::clone(&facts))));
         let mut run = match action {
@@ -141,39 +134,51 @@ impl MysqlSession {
                 run
             }
             action => {
-                let is_counted = command.runs() && !action.is_blocked();
+                let is_answered = command.runs() && !action.is_blocked();
                 // A session whose texts are all refused would never learn of a wrong guess.
-                if action.is_blocked() && self.held.is_none() {
-                    self.state.quoting.guess(&self.core, &self.state.statements);
+                if action.is_blocked() && self.held.is_empty() {
+                    self.state.quoting.guess(self.core, &self.state.statements);
                 }
-                let next = self.answer(action, &facts, &packet, &command);
-                if is_counted {
-                    self.state
-                        .count_answered(&self.core, &self.entry, &config, &facts, started);
+                let outcome = self.answer(action, &facts, &packet, &command);
+                if is_answered {
+                    count_answered(
+                        self.state,
+                        self.core,
+                        &self.client.entry,
+                        &config,
+                        &facts,
+                        started,
+                    );
                 }
-                return Break(next);
+                return Break(outcome);
             }
         };
         if command.runs() {
             // Only a statement that ends a lost transaction gets this far.
             self.state.transaction.end_lost();
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-                count_kind(self.core.stats(), &self.state, &facts, false);
+                count_kind(self.core.stats(), self.state, &facts, false);
             }
         }
         if DeferredBegin::is_wanted(&config.mysql, facts.class)
             && matches!(command, ServerCommand::Query)
             && self.state.transaction.defer(
                 self.state.affinity.pins,
-                &self.core,
+                self.core,
                 &config.mysql,
                 (&packet.payload()[1..], &facts),
                 &mut run,
             )
         {
-            self.state
-                .count_answered(&self.core, &self.entry, &config, &facts, started);
-            return Break(self.reply().ok(packet.sequence, ""));
+            count_answered(
+                self.state,
+                self.core,
+                &self.client.entry,
+                &config,
+                &facts,
+                started,
+            );
+            return Break(LocalOutcome::Done(self.reply().ok(packet.sequence, "")));
         }
         let mut request = Request {
             traits: StatementTraits::new(&facts, run.multiplex),
@@ -181,14 +186,8 @@ impl MysqlSession {
             started,
             has_passed: false,
             proof: Default::default(),
-            is_judged: false,
-            basis: Basis::default(),
-            may_pin: false,
-            calls_write: false,
-            code: CodeEffects::default(),
-            unsupported: None,
-            stand_in: None,
-            pin: None,
+            verdict: Verdict::default(),
+            nearest: NearestForm::default(),
             read: run.plain_read(&facts, variables),
             route: Route::planned(&run),
             attempts: Attempts::planned(&mut run, variables, command.runs()),
@@ -201,54 +200,60 @@ impl MysqlSession {
             config,
         };
         if let Some(policy) = run.cache
-            && self.held.is_none()
+            && self.held.is_empty()
         {
-            request.cache = self
-                .state
-                .cache_for(&self.core, self.capabilities, &request, *policy)
-                .unwrap_or_default();
+            request.cache = cache::of_request(
+                self.state,
+                self.core,
+                self.client.capabilities,
+                &request,
+                *policy,
+            )
+            .unwrap_or_default();
         }
         if let Some(plan) = run.mirror {
-            self.state
-                .begin_mirror(&self.core, self.capabilities, &mut request, plan);
+            begin_mirror(
+                self.state,
+                self.core,
+                self.client.capabilities,
+                &mut request,
+                plan,
+            );
         }
         if run.read.may_write {
             request.assume_write();
         }
         self.state
             .transaction
-            .lead(self.state.affinity.pins, self.held.as_ref(), &mut request);
+            .lead(self.state.affinity.pins, self.held.get(), &mut request);
         if request.attempts.needs_new_connection() && !self.state.affinity.pins.is_hard() {
             request.on_held = false;
         }
         Continue(request)
     }
 
-    /// Runs a command that has no SQL text, on the held connection or in the user's default
+    /// The request for a command that has no SQL text. It runs on the held connection or in the user's default
     /// hostgroup. A change of schema goes to the new schema's hostgroup.
     #[cold]
-    pub(crate) fn run_without_rules(
-        &mut self,
+    pub(crate) fn plan_without_rules(
+        &self,
         packet: CommandPacket,
         command: ServerCommand,
-        facts: StatementFacts,
-    ) -> Next {
-        let config = self.core.ctx.config();
-        let facts = KnownStatement::new(facts);
-        let held = self.held.as_ref().map(|held| held.hostgroup());
+        facts: Rc<KnownStatement>,
+        config: Rc<Snapshot>,
+    ) -> Request {
+        let pins = self.state.affinity.pins;
+        let may_leave = !pins.is_hard() || pins.has_only_unseen_state();
+        let held = self.held.hostgroup();
         let hostgroup = match facts.command.as_deref() {
             Some(MysqlCommand::Use(schema))
-                if (!self.state.affinity.pins.is_hard()
-                    || self.state.affinity.pins.has_only_unseen_state())
-                    && !self.core.default_hostgroup.is_fixed() =>
+                if may_leave && !self.core.default_hostgroup.is_fixed() =>
             {
                 let origin = self.core.origin_in(schema);
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
             // A connection that is held only for a soft reason may be a reader's.
-            _ if packet.payload()[0] == byte::REFRESH && !self.state.affinity.pins.is_hard() => {
-                None
-            }
+            _ if packet.payload()[0] == byte::REFRESH && !pins.is_hard() => None,
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.core.default_hostgroup.get());
@@ -264,14 +269,8 @@ impl MysqlSession {
             started: None,
             has_passed: false,
             proof: Default::default(),
-            is_judged: false,
-            basis: Basis::default(),
-            may_pin: false,
-            calls_write: false,
-            code: CodeEffects::default(),
-            unsupported: None,
-            stand_in: None,
-            pin: None,
+            verdict: Verdict::default(),
+            nearest: NearestForm::default(),
             read: None,
             route: Route::to(hostgroup),
             attempts: Attempts::default(),
@@ -281,10 +280,10 @@ impl MysqlSession {
         };
         self.state
             .transaction
-            .lead(self.state.affinity.pins, self.held.as_ref(), &mut request);
+            .lead(self.state.affinity.pins, self.held.get(), &mut request);
         // Only statements are delayed.
         request.attempts.take_delay();
-        self.resume(request)
+        request
     }
 }
 

@@ -24,7 +24,7 @@ use quorumsql_wire::sql::{
     StatementClass, StatementFacts, Transaction,
 };
 
-use crate::frontend::mysql::MysqlSession;
+use super::Planner;
 use crate::frontend::mysql::input::packet::CommandPacket;
 use crate::frontend::mysql::request::ServerCommand;
 use crate::frontend::mysql::state::SessionState;
@@ -43,7 +43,7 @@ const MAX_KILL_TEXT: usize = 16 << 10;
 pub(crate) enum LocalAnswer {
     /// The error for a transaction that was lost with its connection.
     TransactionLost,
-    /// The statement's result, which `MysqlSession::answer_here` builds.
+    /// The statement's result, which `Planner::answer_here` builds.
     Result,
     /// The error with which a `fast_forward` session ends.
     Ended(Box<Ending>),
@@ -51,7 +51,7 @@ pub(crate) enum LocalAnswer {
 
 /// The pipeline's view of a session and of the command that carries the statement.
 pub(crate) struct Sender<'a> {
-    session: &'a MysqlSession,
+    session: &'a Planner<'a>,
     command: &'a ServerCommand,
     packet: &'a CommandPacket,
     origin: &'a Arc<Origin>,
@@ -61,7 +61,7 @@ impl Sender<'_> {
     /// Asks the pipeline for the plan of a statement.
     #[inline]
     pub(crate) fn plan(
-        session: &MysqlSession,
+        session: &Planner<'_>,
         config: &Snapshot,
         packet: &CommandPacket,
         command: &ServerCommand,
@@ -107,7 +107,7 @@ impl Sender<'_> {
                 let core = &self.session.core;
                 let is_aside = || core.hold.is_active() || core.parking.is_used();
                 !changes.asks
-                    && self.session.held.is_none()
+                    && self.session.held.is_empty()
                     && !self.session.state.transaction.is_deferred()
                     && (changes.user_variables.is_empty() || !is_aside())
                     && self.session.state.settings.can_follow(changes, sql, 1)
@@ -120,12 +120,12 @@ impl Sender<'_> {
             MysqlCommand::Version(_) => self
                 .session
                 .core
-                .local_version(&self.session.worker, &self.session.link)
+                .local_version(self.session.worker, &self.session.client.link)
                 .is_some(),
             MysqlCommand::EndTransaction => !self.session.state.affinity.pins.is_hard(),
             // The held connection answers, unless its last command was not the client's.
             MysqlCommand::Select(SessionValue::RowCount, _) => {
-                let of_server = self.session.held.as_ref().map(|held| held.state.row_count);
+                let of_server = self.session.held.get().map(|held| held.state.row_count);
                 of_server != Some(self.session.state.counts.row_count())
                     || self.session.state.transaction.is_deferred()
             }
@@ -134,7 +134,7 @@ impl Sender<'_> {
                 !self.session.state.transaction.is_deferred()
             }
             MysqlCommand::Select(SessionValue::FoundRows, _) => {
-                let server_knows = self.session.held.is_some()
+                let server_knows = !self.session.held.is_empty()
                     && self.session.state.affinity.count != SelectCount::Foreign;
                 !server_knows && self.session.state.counts.found_rows().is_some()
             }
@@ -185,10 +185,15 @@ impl Sender<'_> {
     /// The destination of a `fast_forward` session's next statement, or the reason to end the
     /// session.
     fn fast_forward_destination(&self) -> Result<Destination, Ending> {
-        let held = self.session.held.as_ref().map(PooledConnection::hostgroup);
+        let held = self.session.held.hostgroup();
         let hostgroup = held.unwrap_or_else(|| self.session.core.default_hostgroup.get());
         let ending = match held {
-            Some(_) => reason_to_end(self.session),
+            Some(_) => reason_to_end(
+                self.session.core,
+                &self.session.client.entry,
+                self.session.held,
+                self.session.state.affinity.pins,
+            ),
             None => ending::refusal::<Mysql>(
                 &self.session.core.ctx,
                 &self.session.core.origin,
@@ -240,8 +245,8 @@ impl SessionFacts for Sender<'_> {
     }
 
     fn fast_forward(&self) -> Option<Result<Destination, LocalAnswer>> {
-        let destination =
-            (self.session.entry.is_fast_forward()).then(|| self.fast_forward_destination())?;
+        let destination = (self.session.client.entry.is_fast_forward())
+            .then(|| self.fast_forward_destination())?;
         Some(destination.map_err(|ending| LocalAnswer::Ended(ending.into())))
     }
 
@@ -325,10 +330,13 @@ impl SessionFacts for Sender<'_> {
                     .effects
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
         };
-        let held = session.held.as_ref().filter(|held| {
+        let is_up_to_date = |held: &PooledConnection<Mysql>| {
             held.may_be_kept() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
-                || must_stay()
-        });
+        };
+        let held = session
+            .held
+            .get()
+            .filter(|held| is_up_to_date(held) || must_stay());
         let held = held.map(|connection| {
             let held = Held {
                 protocol: Protocol::Mysql,
@@ -354,7 +362,7 @@ impl SessionFacts for Sender<'_> {
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.core.default_hostgroup.get())
         };
-        if may_begin_implicitly(&session.state, facts) {
+        if may_begin_implicitly(session.state, facts) {
             input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
         } else if input.read_opens_transaction {
             self.route_as_read_only(side, &mut input);

@@ -12,45 +12,52 @@ use quorumsql_wire::mysql::column::{Column, flag, kind};
 use quorumsql_wire::sql::TlsVariable;
 use serde_json::json;
 
+use super::Planner;
 use crate::frontend::drive::Next;
-use crate::frontend::mysql::reply::{Reply, RowFormat, number};
-use crate::frontend::mysql::{MysqlCore, MysqlSession};
+use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::reply::{Reply, RowFormat, number_column};
+use crate::frontend::mysql::session::ClientSide;
+use crate::frontend::mysql::state::SessionState;
 use crate::worker::session::SessionEntry;
 
 /// The most bytes of a statement in the process list: as on a server, and with FULL.
 const INFO: usize = 100;
 const FULL_INFO: usize = 2048;
 
-impl Reply<'_> {
-    /// Lists the user's sessions on this node, under the ids that KILL accepts. Statements appear
-    /// as digests, without their values.
-    pub(crate) async fn show_processes(&mut self, full: bool, sequence: u8) -> Next {
-        let origin = Arc::clone(&self.core.origin);
-        let length = if full { FULL_INFO } else { INFO };
-        let shared = Arc::clone(self.core.ctx.shared());
-        let mut answers = shared
-            .ask(move |ctx| {
-                ctx.sessions()
-                    .collect(|entry| process(entry, &origin.user, ctx.ticker().now(), length))
-            })
-            .await;
-        let mut rows = Vec::new();
-        while let Some(of_worker) = answers.recv().await {
-            rows.extend(of_worker);
-        }
-        rows.sort();
-        let names = [
-            "Id", "User", "Host", "db", "Command", "Time", "State", "Info",
-        ];
-        let columns = names.map(|name| {
-            if matches!(name, "Id" | "Time") {
-                number(name)
-            } else {
-                Column::text(name)
-            }
-        });
-        self.rows(sequence, RowFormat::Text, &columns, &rows)
+/// Lists the user's sessions on this node, under the ids that KILL accepts. Statements appear
+/// as digests, without their values.
+pub(crate) async fn show_processes(
+    client: &mut ClientSide,
+    core: &MysqlCore,
+    state: &mut SessionState,
+    full: bool,
+    sequence: u8,
+) -> Next {
+    let origin = Arc::clone(&core.origin);
+    let length = if full { FULL_INFO } else { INFO };
+    let shared = Arc::clone(core.ctx.shared());
+    let mut answers = shared
+        .ask(move |ctx| {
+            ctx.sessions()
+                .collect(|entry| process(entry, &origin.user, ctx.ticker().now(), length))
+        })
+        .await;
+    let mut rows = Vec::new();
+    while let Some(of_worker) = answers.recv().await {
+        rows.extend(of_worker);
     }
+    rows.sort();
+    let names = [
+        "Id", "User", "Host", "db", "Command", "Time", "State", "Info",
+    ];
+    let columns = names.map(|name| {
+        if matches!(name, "Id" | "Time") {
+            number_column(name)
+        } else {
+            Column::text(name)
+        }
+    });
+    Reply::new(client, core, state).rows(sequence, RowFormat::Text, &columns, &rows)
 }
 
 fn process(
@@ -111,7 +118,7 @@ fn openssl_name(suite: &str) -> String {
 impl MysqlCore {
     /// The column of `SELECT CONNECTION_ID()`, as the session's servers define it.
     pub(crate) fn connection_id_column(&self, name: &str) -> Column {
-        let mut column = number(name);
+        let mut column = number_column(name);
         if self.server_version().is_some_and(|text| is_mariadb(&text)) {
             (column.kind, column.length) = (kind::LONG, 10);
         }
@@ -121,9 +128,9 @@ impl MysqlCore {
 }
 
 /// The answer to `PROXYSQL INTERNAL SESSION`, with the keys that tools read. It has no passwords.
-pub(crate) fn internal_session(session: &MysqlSession) -> String {
-    let state = &session.state;
-    let user = &session.identity.user;
+pub(crate) fn internal_session(session: &Planner<'_>) -> String {
+    let state = &*session.state;
+    let user = session.identity.user();
     let client = &session.core.origin.client_addr;
     let affinity = &state.affinity;
     let variables = state
@@ -131,7 +138,7 @@ pub(crate) fn internal_session(session: &MysqlSession) -> String {
         .variables
         .iter()
         .map(|(name, literal)| (name, literal.trim_matches('\'')));
-    let backends = session.held.iter().map(|held| {
+    let backends = session.held.get().into_iter().map(|held| {
             json!({
                 "hostgroup_id": held.hostgroup().0,
                 "conn": {
@@ -151,17 +158,17 @@ pub(crate) fn internal_session(session: &MysqlSession) -> String {
     json!({
             "address": **client,
             "thread": session.core.ctx.index,
-            "thread_session_id": session.entry.id(),
+            "thread_session_id": session.client.entry.id(),
             "autocommit": state.settings.autocommit,
             "default_hostgroup": session.core.default_hostgroup.get().0,
-            "locked_on_hostgroup": session.held.as_ref().filter(|_| affinity.has_untracked_state() || affinity.pins.has(Pin::Rule)).map_or(-1, |held| i64::from(held.hostgroup().0)),
+            "locked_on_hostgroup": session.held.get().filter(|_| affinity.has_untracked_state() || affinity.pins.has(Pin::Rule)).map_or(-1, |held| i64::from(held.hostgroup().0)),
             "last_insert_id": state.insert_id.known(affinity.insert_id),
             "active_transactions": u8::from(affinity.pins.in_transaction()),
             "default_schema": user.default_schema,
             "transaction_persistent": user.transaction_persistent,
             "client": {
                 "userinfo": { "username": user.name, "schemaname": *session.core.origin.schema },
-                "client_addr": { "address": **client, "port": session.link.peer_addr().port() },
+                "client_addr": { "address": **client, "port": session.client.link.peer_addr().port() },
             },
             "conn": variables.collect::<BTreeMap<_, _>>(),
             "backends": backends.collect::<Vec<_>>(),

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use quorumsql_config::workload::Class;
-use quorumsql_errors::ServerErrorKind;
-use quorumsql_io::Link;
+use quorumsql_errors::{NodeError, ServerErrorKind};
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_policy::vector::keys::KeyType;
 use quorumsql_policy::vector::statements::{Rewriter, is_permanent};
@@ -29,6 +28,7 @@ use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
 use quorumsql_servers::backend::mysql::rows::{Selected, Selection};
+use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::ErrPacket;
@@ -36,14 +36,16 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{Encoding, NearestRows, ScanOptions, Unsupported, nearest_rows};
 
-use super::execute::{prepare_again, send_execute_copy};
+use super::execute::send_execute_copy;
+use super::residue;
 use crate::frontend::mysql::MysqlCore;
-use crate::frontend::mysql::answer::relay::KILLS;
-use crate::frontend::mysql::failure::lost::LossCause;
+use crate::frontend::mysql::acquire::align::prepare_again;
+use crate::frontend::mysql::obstacle::{ClientError, LossCause, Obstacle};
 use crate::frontend::mysql::request::{EXECUTE_FLAGS, Request, ServerCommand};
-use crate::frontend::mysql::side_connection::KillTarget;
+use crate::frontend::mysql::session::ClientSide;
+use crate::frontend::mysql::side_connection::{KILLS, KillTarget};
 use crate::frontend::mysql::state::SessionState;
-use crate::worker::session::{SessionEntry, SessionGuard};
+use crate::worker::session::SessionEntry;
 
 /// Extra rows, which replace any that are deleted before the statement runs.
 const SPARE_ROWS: usize = 32;
@@ -59,8 +61,24 @@ pub(crate) enum StandIn {
     Statement(u32),
 }
 
+/// The form in which the server gets a statement with `DISTANCE()`.
+#[derive(Default)]
+pub(crate) struct NearestForm {
+    /// The part that has kept the index from answering the statement.
+    unsupported: Option<Unsupported>,
+    stand_in: Option<StandIn>,
+}
+
+impl NearestForm {
+    /// What the server gets in place of the client's prepared statement.
+    #[inline]
+    pub(crate) fn stand_in(&self) -> Option<StandIn> {
+        self.stand_in
+    }
+}
+
 /// Why the statement is not sent.
-pub(crate) enum SearchFailure {
+enum SearchFailure {
     Refused(Refusal),
     /// The payload of the server's error.
     Server(Vec<u8>),
@@ -95,7 +113,7 @@ impl Request {
     fn is_emulated(&self) -> bool {
         let has_text = self.command.runs() || matches!(self.command, ServerCommand::Prepare { .. });
         // A retry needs a new stand-in, whatever its hostgroup.
-        self.stand_in.is_some()
+        self.nearest.stand_in.is_some()
             || self.hostgroup_emulates() && has_text && is_repeatable(&self.facts)
     }
 
@@ -107,7 +125,8 @@ impl Request {
     /// The refusal that names the unsupported part, if the server's error says that it lacks the
     /// function.
     pub(crate) fn form_error(&self, error: &ErrPacket) -> Option<Refusal> {
-        form_error(&self.facts, self.unsupported, error).filter(|_| self.hostgroup_emulates())
+        form_error(&self.facts, self.nearest.unsupported, error)
+            .filter(|_| self.hostgroup_emulates())
     }
 }
 
@@ -119,32 +138,68 @@ enum Rewrite {
     Unchanged(Unsupported),
 }
 
+/// Rewrites a request for which [`Request::may_need_index`] holds, if the index can answer it.
+pub(crate) async fn rewrite(
+    client: &mut ClientSide,
+    core: &MysqlCore,
+    state: &mut SessionState,
+    server: &mut Server,
+    request: &mut Request,
+) -> Result<(), Obstacle> {
+    client.entry.timer.arm(request.time_limit());
+    if let ServerCommand::Execute { id, .. } = request.command {
+        // An execution ends the statement's cursor, which an earlier stand-in has.
+        let closed = server.state.prepared.take_cursor(id);
+        server.close_statements(closed);
+        state.affinity.note_cursor(id, false);
+    }
+    // The search's own statements may run the same code.
+    residue::mark(&core.owner, server, request);
+    let mut search = NearestSearch {
+        client,
+        core,
+        state,
+    };
+    let error = match search.make_ready(server, request).await {
+        Ok(()) => return Ok(()),
+        Err(SearchFailure::Lost(cause)) => return Err(Obstacle::Lost(cause)),
+        Err(SearchFailure::Server(payload)) => ClientError::Server(payload),
+        Err(SearchFailure::Refused(refusal)) => ClientError::Node(refusal.error()),
+        Err(SearchFailure::Stopped) => ClientError::Node(NodeError::Canceled.into()),
+        Err(SearchFailure::TimedOut) => ClientError::Node(NodeError::QueryTimeout.into()),
+    };
+    follow_transaction(state, core, &client.entry, server);
+    let keeps_warnings = matches!(error, ClientError::Server(_)) && request.handles_warnings();
+    state.affinity.pins.add_if(Pin::Warnings, keeps_warnings);
+    Err(Obstacle::Refused(error))
+}
+
 /// The parts of a session that a search for the nearest rows uses.
-pub(crate) struct NearestSearch<'a> {
-    pub(crate) link: &'a mut Link,
-    pub(crate) entry: &'a SessionGuard,
-    pub(crate) core: &'a MysqlCore,
-    pub(crate) state: &'a SessionState,
+struct NearestSearch<'a> {
+    client: &'a mut ClientSide,
+    core: &'a MysqlCore,
+    state: &'a SessionState,
 }
 
 impl NearestSearch<'_> {
     /// Rewrites `request` if the index can answer it. For an execution, prepares the statement.
-    pub(crate) async fn make_ready(
+    async fn make_ready(
         &mut self,
         server: &mut Server,
         request: &mut Request,
     ) -> Result<(), SearchFailure> {
         let rewritten = self.rewrite(server, request).await?;
         match (request.command.statement(&self.state.statements), rewritten) {
-            (None, Rewrite::Unchanged(part)) => request.unsupported = Some(part),
+            (None, Rewrite::Unchanged(part)) => request.nearest.unsupported = Some(part),
             (None, Rewrite::Answer(sql)) => {
                 request.packet.set_text(&sql);
                 request.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
-                request.stand_in = (!request.command.runs()).then_some(StandIn::Description);
+                request.nearest.stand_in =
+                    (!request.command.runs()).then_some(StandIn::Description);
             }
             (Some(bound), Rewrite::Unchanged(part)) => {
-                request.unsupported = Some(part);
-                request.stand_in = None;
+                request.nearest.unsupported = Some(part);
+                request.nearest.stand_in = None;
                 if !server.state.prepared.has(bound) {
                     self.prepare(server, request, &bound.text, &bound.text.sql)
                         .await?;
@@ -152,7 +207,8 @@ impl NearestSearch<'_> {
             }
             (Some(bound), Rewrite::Answer(sql)) => {
                 let server_id = self.prepare(server, request, &bound.text, &sql).await?;
-                (request.stand_in, request.mirrored) = (Some(StandIn::Statement(server_id)), None);
+                request.nearest.stand_in = Some(StandIn::Statement(server_id));
+                request.mirrored = None;
             }
         }
         Ok(())
@@ -417,12 +473,15 @@ impl NearestSearch<'_> {
     /// Waits for `step` until the session is interrupted, or the statement's time is over.
     async fn await_step<T>(&mut self, step: impl Future<Output = T>) -> Result<T, LossCause> {
         let mut step = pin!(step);
-        let timer = &self.entry.timer;
+        let timer = &self.client.entry.timer;
         let timed = poll_fn(|cx| match step.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => timer.poll_expired(cx).map(|()| Err(LossCause::TimedOut)),
         });
-        self.entry.watch(self.link, timed).await?
+        self.client
+            .entry
+            .watch(&mut self.client.link, timed)
+            .await?
     }
 }
 
@@ -470,21 +529,19 @@ fn search_of(
     Ok((wanted, search))
 }
 
-impl SessionState {
-    /// Updates the transaction state after the search's queries. They may have begun a transaction
-    /// with autocommit off, or ended one by a deadlock.
-    pub(crate) fn follow_transaction(
-        &mut self,
-        core: &MysqlCore,
-        entry: &SessionEntry,
-        server: &Server,
-    ) {
-        let affinity = &mut self.affinity;
-        let is_open = server.state.in_transaction()
-            || affinity.pins.in_transaction() && !self.settings.autocommit;
-        if is_open && !affinity.pins.in_transaction() {
-            entry.begin_transaction(core.ctx.ticker());
-        }
-        affinity.note_transaction(is_open);
+/// Updates the transaction state after the search's queries. They may have begun a transaction
+/// with autocommit off, or ended one by a deadlock.
+fn follow_transaction(
+    state: &mut SessionState,
+    core: &MysqlCore,
+    entry: &SessionEntry,
+    server: &Server,
+) {
+    let affinity = &mut state.affinity;
+    let is_open = server.state.in_transaction()
+        || affinity.pins.in_transaction() && !state.settings.autocommit;
+    if is_open && !affinity.pins.in_transaction() {
+        entry.begin_transaction(core.ctx.ticker());
     }
+    affinity.note_transaction(is_open);
 }

@@ -1,34 +1,45 @@
 //! Decides whether a request's stored code marks its connection for a reset before another client.
 
 use quorumsql_servers::backend::mysql::{Backend, Product};
-use quorumsql_servers::pool::Residue;
+use quorumsql_servers::pool::{Owner, Residue};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use quorumsql_wire::sql::{Effects, StatementClass, Suspect, Suspects};
 
-use crate::frontend::mysql::MysqlSession;
 use crate::frontend::mysql::answer::holds::OF_PREPARED;
 use crate::frontend::mysql::request::Request;
 
-impl MysqlSession {
-    /// Marks `server` before `request` runs there, so that the mark stands however the request
-    /// ends. Returns whether an answer that [`proves_no_change`] removes the mark again.
-    #[inline]
-    pub(crate) fn mark(&self, server: &mut Backend, request: &Request) -> bool {
-        let code = &request.code;
-        let keeps_types =
-            !code.typed_variables.is_empty() && server.state.product == Product::Mysql;
-        server.state.has_typed_variables |= keeps_types;
-        // The text of a client's EXECUTE is code that no catalog has judged.
-        let needs_reset = code.needs_reset
-            || request.traits.effects.intersects(OF_PREPARED)
-            || keeps_types && guesses_types(server, &code.typed_variables);
-        if !needs_reset && !code.sets_names || server.state.residue.exists() {
-            return false;
-        }
-        server.state.residue = Residue::of(&self.core.owner);
-        !needs_reset
+/// Whether the answer to a request can take the mark off its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// The connection stays as it is, marked or not.
+    Final,
+    /// The connection is marked only in case the request's code sets a system variable. An answer
+    /// that [`proves_no_change`] removes the mark.
+    Provisional,
+}
+
+/// Marks `server` before `request` runs there, so that the mark stands however the request
+/// ends.
+#[inline]
+pub(crate) fn mark(owner: &Owner, server: &mut Backend, request: &Request) -> Mark {
+    let code = request.verdict.code();
+    let keeps_types = !code.typed_variables.is_empty() && server.state.product == Product::Mysql;
+    server.state.has_typed_variables |= keeps_types;
+    // The text of a client's EXECUTE is code that no catalog has judged.
+    let needs_reset = code.needs_reset
+        || request.traits.effects.intersects(OF_PREPARED)
+        || keeps_types && guesses_types(server, &code.typed_variables);
+    let may_leave_residue = needs_reset || code.sets_names;
+    if !may_leave_residue || server.state.residue.exists() {
+        return Mark::Final;
+    }
+    server.state.residue = Residue::of(owner);
+    if needs_reset {
+        Mark::Final
+    } else {
+        Mark::Provisional
     }
 }
 

@@ -17,28 +17,50 @@ use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
 
 use super::fast_forward::error_of;
 use crate::frontend::drive::Next;
-use crate::frontend::mysql::MysqlSession;
-use crate::frontend::mysql::input::packet::CommandPacket;
+use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::acquire::cleanup::Cleanup;
+use crate::frontend::mysql::acquire::connection::HeldServer;
+use crate::frontend::mysql::input::packet::{ClientInput, CommandPacket};
+use crate::frontend::mysql::reply::Reply;
+use crate::frontend::mysql::session::ClientSide;
+use crate::frontend::mysql::state::SessionState;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::frontend::tunnel::{self, Client, Passed, Stream};
 use crate::worker::session::NoConnection;
 
-impl MysqlSession {
+/// The parts of a session that a replication command uses.
+pub(crate) struct Replication<'a> {
+    pub(crate) client: &'a mut ClientSide,
+    pub(crate) core: &'a mut MysqlCore,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) held: &'a mut HeldServer,
+    pub(crate) input: &'a mut ClientInput,
+}
+
+impl Replication<'_> {
+    fn reply(&mut self) -> Reply<'_> {
+        Reply::new(self.client, self.core, self.state)
+    }
+
     /// Handles COM_REGISTER_SLAVE, COM_BINLOG_DUMP and COM_BINLOG_DUMP_GTID. A reader passes its
     /// options in user variables, so these commands use its pinned connection if it has one.
-    pub(crate) async fn replicate(&mut self, request: CommandPacket) -> Next {
+    pub(crate) async fn serve(mut self, request: CommandPacket) -> Next {
         let sequence = request.sequence;
-        if !self.state.affinity.pins.is_hard() && self.give_back_held().await == Next::End {
-            return Next::End;
+        if !self.state.affinity.pins.is_hard() {
+            let cleanup = Cleanup {
+                core: self.core,
+                entry: &self.client.entry,
+                state: self.state,
+                held: self.held,
+            };
+            cleanup.give_back_held().await;
         }
-        let hostgroup = match &self.held {
-            Some(held) => held.hostgroup(),
-            None => self.core.default_hostgroup.get(),
-        };
+        let hostgroup =
+            (self.held.hostgroup()).unwrap_or_else(|| self.core.default_hostgroup.get());
         if let Some(refusal) =
             ending::refusal::<Mysql>(&self.core.ctx, &self.core.origin, hostgroup)
         {
-            let host = self.link.peer_addr().host();
+            let host = self.client.link.peer_addr().host();
             let text = refusal.to_string();
             self.core.ctx.logins.refusals.log(&host, &text);
             return self.reply().error(sequence, error_of(&refusal));
@@ -73,14 +95,18 @@ impl MysqlSession {
         let opened = async {
             let request = ConnectionRequest {
                 login: &login,
-                ..self.core.account.any_in(&self.entry, hostgroup)
+                ..self.core.account.any_in(&self.client.entry, hostgroup)
             };
             let open = pin!(async {
                 let mut server = self.core.account.pool.acquire(&config, request).await?;
                 let aligned = server.align(&self.state.settings, false).await;
                 Ok::<_, AcquireError>(aligned.map(|()| server))
             });
-            Ok(self.entry.watch(&mut self.link, open).await??)
+            Ok(self
+                .client
+                .entry
+                .watch(&mut self.client.link, open)
+                .await??)
         };
         Err(match opened.await {
             Ok(Ok(server)) => return Ok(server),
@@ -107,7 +133,7 @@ impl MysqlSession {
     ) -> Next {
         let answer = {
             let call = pin!(server.call(ResponseKind::Simple, request.payload()));
-            self.entry.watch(&mut self.link, call).await
+            self.client.entry.watch(&mut self.client.link, call).await
         };
         let Ok(Ok(answer)) = answer else {
             let _told = self
@@ -116,7 +142,7 @@ impl MysqlSession {
             return Next::End;
         };
         self.state.affinity.note_hidden_state(Pin::Replica);
-        self.held = Some(server);
+        self.held.put(server);
         match answer {
             Ok(_) => self.reply().ok(request.sequence, ""),
             Err(error) => self.reply().payload(request.sequence, &error),
@@ -128,14 +154,12 @@ impl MysqlSession {
         server.send(request.raw());
         server.cells().queries.add(1);
         self.core.stats().queries.add(1);
-        if let Some(early) = self.input.bytes.take() {
-            self.link.unread(early);
-        }
+        self.input.return_to(&mut self.client.link);
         let dump = Dump::new(request.sequence);
         let stream = BinlogStream { dump };
         let client = Client {
-            link: &mut self.link,
-            entry: &self.entry,
+            link: &mut self.client.link,
+            entry: &self.client.entry,
             ctx: &self.core.ctx,
             origin: Arc::clone(&self.core.origin),
         };
