@@ -21,8 +21,8 @@
 //! | [`observe`] | Logs, mirrors and process lists |
 //! | [`tunnel`] | The binary log, and `fast_forward` |
 //!
-//! A step may use earlier steps, and may ask any feature of the session's [`state`]. It does not run a
-//! later step: it returns a decision, such as an [`obstacle`], and [`run`] acts on that.
+//! A step may use earlier steps, and may ask any feature of the session's [`state`]. It does not
+//! run a later step: it returns a decision, such as an [`obstacle`], and [`run`] acts on that.
 
 mod acquire;
 mod answer;
@@ -64,6 +64,9 @@ use session::MysqlSession;
 
 /// How long an internal query, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
+
+/// How long a check may take. A session ends without its answer, so a busy server must have time.
+const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts the task of a client.
 pub(super) fn spawn(pending: PendingLogin<MysqlWorker>) {

@@ -30,6 +30,11 @@ use crate::session::parts::{self, Admission, Attempts, Cache, Commits, Log, Rout
 /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
 pub(crate) const EXECUTE_FLAGS: usize = 5;
 
+/// The effects of PREPARE, EXECUTE and DEALLOCATE.
+pub(crate) const OF_PREPARED: Effects = Effects::PREPARE_TEXT
+    .with(Effects::EXECUTE_TEXT)
+    .with(Effects::DEALLOCATE_TEXT);
+
 /// A client's command for a server, with the state of each part that it passes.
 pub(crate) struct Request {
     pub(crate) command: ServerCommand,

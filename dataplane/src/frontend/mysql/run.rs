@@ -1,6 +1,6 @@
-//! The order of the steps, and the dispatch of a session's events. Only this file knows all steps: each
-//! returns a decision, and the next step is chosen here. [`crate::session::parts`] describes the steps
-//! and their parts.
+//! The order of the steps, and the dispatch of a session's events. Only this file knows all steps:
+//! each returns a decision, and the next step is chosen here. [`crate::session::parts`] describes
+//! the steps and their parts.
 //!
 //! The steps of a statement come first, then a client's commands, and then the events.
 
@@ -50,6 +50,7 @@ use super::session::{ClientSide, MysqlSession, Phase, Task};
 use super::state::SessionState;
 use super::tunnel::fast_forward::{reason_to_end, tell_ending};
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, poll_event};
+use crate::frontend::tunnel::ending::Ending;
 use crate::session::parts::{
     CacheLookup, Idle, Loan, OpenLoan, SESSION_ENDED, Unproven, Wait, count_pipelined, must_leave,
 };
@@ -178,7 +179,7 @@ impl MysqlSession {
             LocalOutcome::ShowProcesses { full, sequence } => {
                 self.start_dialogue(Task::ShowProcesses { full, sequence })
             }
-            LocalOutcome::EndSession => self.end(),
+            LocalOutcome::Ended(ending, sequence) => self.end_fast_forward(&ending, sequence),
         }
     }
 
@@ -409,7 +410,8 @@ impl MysqlSession {
         self.start_dialogue(Task::Acquire(request, None))
     }
 
-    /// Handles bytes from the server. The answer to DDL first waits until the other nodes know of it.
+    /// Handles bytes from the server. The answer to DDL first waits until the other nodes know of
+    /// it.
     #[inline]
     fn on_answer(&mut self) -> Next {
         if let Phase::Running(running) = &self.phase
@@ -993,16 +995,21 @@ impl MysqlSession {
     /// Ends an idle `fast_forward` session that cannot keep its connection.
     #[cold]
     fn review_fast_forward(&mut self) -> Option<Next> {
-        let Self {
-            client,
-            core,
-            state,
-            held,
-            ..
-        } = self;
-        let ending = reason_to_end(core, &client.entry, held, state.affinity.pins)?;
-        tell_ending(client, core, state, &ending, NEXT_ANSWER);
-        Some(self.end())
+        let pins = self.state.affinity.pins;
+        let ending = reason_to_end(&self.core, &self.client.entry, &self.held, pins)?;
+        Some(self.end_fast_forward(&ending, NEXT_ANSWER))
+    }
+
+    #[cold]
+    fn end_fast_forward(&mut self, ending: &Ending, sequence: u8) -> Next {
+        tell_ending(
+            &mut self.client,
+            &self.core,
+            &mut self.state,
+            ending,
+            sequence,
+        );
+        self.end()
     }
 
     /// Handles the idle deadline: frees a workload slot or a connection that is no longer needed,
@@ -1026,9 +1033,9 @@ impl MysqlSession {
         self.end()
     }
 
-    /// Ends an idle session with error 1053, as the answer to the client's next command. Drivers report
-    /// any other sequence id as a lost connection, which leaves the application unsure whether its
-    /// write has committed.
+    /// Ends an idle session with error 1053, as the answer to the client's next command. Drivers
+    /// report any other sequence id as a lost connection, which leaves the application unsure
+    /// whether its write has committed.
     #[cold]
     fn end_for_shutdown(&mut self) -> Next {
         self.end_with(NEXT_ANSWER, NodeError::Shutdown)

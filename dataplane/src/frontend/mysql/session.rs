@@ -290,7 +290,7 @@ impl MysqlSession {
     }
 
     /// Ends a request: counts its time, notes its write, and drops its long data. Returns the time
-    /// of its end, by [`micros`], if the request is timed.
+    /// of its end, by `micros`, if the request is timed.
     pub(crate) fn end_request(&mut self, request: &Request, rows: RowCounts) -> Option<u64> {
         self.client.entry.log.with(|trace| trace.stop(rows));
         if let ServerCommand::Execute { id, .. } = request.command {
@@ -316,7 +316,8 @@ impl MysqlSession {
         Some(started + taken)
     }
 
-    /// Marks the session idle, and arms the timer for the next command or the rest of an incomplete one.
+    /// Marks the session idle, and arms the timer for the next command or the rest of an incomplete
+    /// one.
     pub(crate) fn arm_timer(&mut self) {
         let now = self.core.ctx.ticker().now();
         self.idle_clock

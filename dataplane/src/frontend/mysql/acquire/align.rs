@@ -1,5 +1,5 @@
-//! Decides whether a connection is ready for a request, and sends the internal commands that make it
-//! so. Nothing of the request is sent before the server has confirmed each of those.
+//! Decides whether a connection is ready for a request, and sends the internal commands that make
+//! it so. Nothing of the request is sent before the server has confirmed each of those.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -150,12 +150,10 @@ async fn send_commands(
         // Keep a newer id that an INSERT has generated here. Its answer does not say
         // whether the id was generated or given. On MySQL, a DO would change
         // `FOUND_ROWS()`.
-        server
-                    .run(&format!(
-                        "SET last_insert_id = CAST(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()) AS UNSIGNED)"
-                    ))
-                    .await?
-                    .map_err(AlignError::Refused)?;
+        let sql = format!(
+            "SET last_insert_id = CAST(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()) AS UNSIGNED)"
+        );
+        server.run(&sql).await?.map_err(AlignError::Refused)?;
         server.state.leave(Leftovers::OfStatement);
         server.state.has_insert_id = true;
     }

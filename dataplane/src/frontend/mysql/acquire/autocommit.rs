@@ -58,7 +58,8 @@ impl FirstAutocommit {
         self.source = AutocommitSource::Settled;
     }
 
-    /// Whether `server` would have begun the session with another `autocommit` than that of `settings`.
+    /// Whether `server` would have begun the session with another `autocommit` than that of
+    /// `settings`.
     #[inline]
     pub(crate) fn differs_on(self, settings: &Settings, server: &Backend) -> bool {
         let DefaultAutocommit { global, at_login } = server.state.default_autocommit();

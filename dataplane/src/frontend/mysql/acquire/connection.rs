@@ -1,5 +1,5 @@
-//! The server connection that a session keeps between its commands. The session's pins decide whether
-//! it is kept.
+//! The server connection that a session keeps between its commands. The session's pins decide
+//! whether it is kept.
 
 use quorumsql_config::HostgroupId;
 use quorumsql_io::{TICK, Ticker};
@@ -85,8 +85,8 @@ impl HeldServer {
         ticker.now() >= self.kept_until
     }
 
-    /// Takes the connection from an idle session whose soft `pins` must end now: their time is over,
-    /// another client waits, or the connection must go.
+    /// Takes the connection from an idle session whose soft `pins` must end now: their time is
+    /// over, another client waits, or the connection must go.
     pub(super) fn take_if_due(
         &mut self,
         pins: PinSet,

@@ -1,5 +1,6 @@
-//! Strong reads that are sent before the writer's position is known ([`EarlyRead`]). The session
-//! confirms such a read right after the send, so it reads nothing of an unconfirmed answer.
+//! Strong reads that are sent before the writer's position is known
+//! ([`EarlyRead`](quorumsql_servers::consistency::EarlyRead)). The session confirms such a read
+//! right after the send, so it reads nothing of an unconfirmed answer.
 
 use quorumsql_servers::backend::mysql::{Backend, Mysql, SessionChanges};
 use quorumsql_servers::pool::PooledConnection;

@@ -19,12 +19,11 @@ use quorumsql_servers::pool::{PooledConnection, Residue};
 use quorumsql_wire::sql::{SettingChanges, TextRisk};
 
 use super::connection::HeldServer;
-use crate::frontend::mysql::MysqlCore;
-use crate::frontend::mysql::answer::check::CHECK_LIMIT;
 use crate::frontend::mysql::obstacle::ConnectionLost;
 use crate::frontend::mysql::plan::drain;
 use crate::frontend::mysql::running::RunningRequest;
 use crate::frontend::mysql::state::SessionState;
+use crate::frontend::mysql::{CHECK_LIMIT, MysqlCore};
 use crate::session::parts::IDLE_HOLD;
 use crate::worker::session::SessionEntry;
 
@@ -64,7 +63,7 @@ fn pin_variables(affinity: &mut ConnectionAffinity) {
     }
 }
 
-/// Whether a session that [may give way](may_give_way) must do so now.
+/// Whether a session that [`may_give_way`] must do so now.
 pub(crate) fn is_needed_elsewhere(
     core: &MysqlCore,
     pins: PinSet,

@@ -3,8 +3,8 @@
 //! Usually the held [`connection`], or an idle one of the worker, already has the session's state.
 //! Every other case needs a dialogue, which waits for the pool, may [`ping`], and [`align`]s the
 //! connection. A plain read may instead join a pipeline ([`pipelining`]) or go [`early`]. After its
-//! answer the connection is kept, or goes back through [`cleanup`]. [`giving_way`] and [`exempt`] keep
-//! idle sessions from filling the pool.
+//! answer the connection is kept, or goes back through [`cleanup`]. [`giving_way`] and [`exempt`]
+//! keep idle sessions from filling the pool.
 
 pub(super) mod align;
 pub(super) mod autocommit;
@@ -66,7 +66,8 @@ pub(crate) enum Prepared {
     /// The node is fenced, with this error text. The request may have had a connection already.
     Fenced(Option<PooledConnection<Mysql>>, String),
     NoConnection(NoConnection),
-    /// The request has given up its workload slot while it waited, and got this instead of a new one.
+    /// The request has given up its workload slot while it waited, and got this instead of a new
+    /// one.
     NotAdmitted(Entry),
 }
 
@@ -184,8 +185,8 @@ impl MysqlSession {
         }
     }
 
-    /// Sends a SET or USE to readers while its hostgroup has no writer, unless the session would stay
-    /// on the connection.
+    /// Sends a SET or USE to readers while its hostgroup has no writer, unless the session would
+    /// stay on the connection.
     fn use_stand_in(&self, request: &mut Request) {
         let is_setting = matches!(
             request.facts.command.as_deref(),
@@ -315,7 +316,8 @@ impl MysqlSession {
         Ok(self.keep_or_release(server))
     }
 
-    /// Whether the idle session holds a connection that need not fill the pool until its next command.
+    /// Whether the idle session holds a connection that need not fill the pool until its next
+    /// command.
     #[inline]
     pub(crate) fn watches_pool(&self) -> bool {
         let affinity = &self.state.affinity;

@@ -28,7 +28,7 @@ pub(super) fn is_needed(
         && request.command.runs()
         // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
         && !state.transaction.is_deferred()
-        && !needs_this_connection(state,server, request)
+        && !needs_this_connection(state, server, request)
         && is_silent_writer(&request.config.mysql, server)
 }
 

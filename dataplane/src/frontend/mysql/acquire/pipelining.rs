@@ -97,7 +97,8 @@ impl QueuedRequest {
     }
 }
 
-/// [`is_ready`](super::align::is_ready) for a plain read, which depends on nothing but settings and its statement.
+/// [`is_ready`](super::align::is_ready) for a plain read, which depends on nothing but settings and
+/// its statement.
 pub(crate) fn may_follow_on(
     state: &SessionState,
     server: &Backend,

@@ -1,8 +1,6 @@
 //! The check after a transaction: asks the server about the state that stored code may have left, and
 //! about locks that may have ended. [`quorumsql_servers::sharing`] explains the mechanism.
 
-use std::time::Duration;
-
 use quorumsql_io::Ticker;
 use quorumsql_servers::backend::mysql::check::Findings;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
@@ -13,12 +11,10 @@ use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{Suspect, TableName, user_variable_name};
 
 use super::pins::MAX_LOCKS;
+use crate::frontend::mysql::CHECK_LIMIT;
 use crate::frontend::mysql::obstacle::ConnectionLost;
 use crate::frontend::mysql::running::RunningRequest;
 use crate::frontend::mysql::state::SessionState;
-
-/// How long a check may take. A session ends without its answer, so a busy server must have time.
-pub(crate) const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
 /// Whether an answer about the suspects can free the connection. The code may have dropped the
 /// table, or released the lock, that pins the session.

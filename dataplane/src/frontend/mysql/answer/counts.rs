@@ -1,8 +1,9 @@
 //! Follows a session's `ROW_COUNT()` and `FOUND_ROWS()`, so that the session can answer them on any
 //! connection.
 //!
-//! `FOUND_ROWS()` is computed where the statement and its response decide it. Otherwise the connection
-//! is asked before it leaves the session, provided that its value cannot be another client's.
+//! `FOUND_ROWS()` is computed where the statement and its response decide it. Otherwise the
+//! connection is asked before it leaves the session, provided that its value cannot be another
+//! client's.
 
 use quorumsql_errors::{ErrorMessage, NodeError, SqlstateClass};
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
@@ -20,8 +21,8 @@ use crate::frontend::mysql::state::{SessionState, Texts};
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
      put both into one transaction or one text";
 
-/// The counts of a session's last statements. The `on_held` of the methods is what the session knows
-/// about the `FOUND_ROWS()` of its connection.
+/// The counts of a session's last statements. The `on_held` of the methods is what the session
+/// knows about the `FOUND_ROWS()` of its connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Counts {
     /// `None` if at most the held connection knows the value.

@@ -10,13 +10,8 @@ use quorumsql_wire::sql::{
     Effects, PreparedCommand, PreparedSource, TextRisk, prepared_commands, user_variables,
 };
 
-use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::request::{OF_PREPARED, Request};
 use crate::frontend::mysql::state::Texts;
-
-/// The effects of PREPARE, EXECUTE and DEALLOCATE.
-pub(crate) const OF_PREPARED: Effects = Effects::PREPARE_TEXT
-    .with(Effects::EXECUTE_TEXT)
-    .with(Effects::DEALLOCATE_TEXT);
 
 /// The effects that [`follow_holds`] follows.
 pub(crate) const HOLDING: Effects = OF_PREPARED.with(Effects::USER_VARIABLE);

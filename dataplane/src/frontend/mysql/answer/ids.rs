@@ -20,8 +20,8 @@ use crate::frontend::mysql::acquire::connection::HeldServer;
 use crate::frontend::mysql::request::Request;
 use crate::worker::session::SessionEntry;
 
-/// The server's id of the connection that no other client will get: the one `in_hand`, or the one that
-/// the pool reserves for the session.
+/// The server's id of the connection that no other client will get: the one `in_hand`, or the one
+/// that the pool reserves for the session.
 pub(crate) fn kept_id(
     core: &MysqlCore,
     entry: &SessionEntry,

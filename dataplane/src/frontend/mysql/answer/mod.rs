@@ -1,8 +1,9 @@
 //! The server's answer: the [`relay`] to the client, and what the answer changes in the session.
 //!
 //! The relay pauses for the proof of the writer ([`writer_proof`]), to [`announce`] DDL, and for an
-//! [`upload`]. A whole answer is then [`settle`]d: each feature that follows answers has a file here.
-//! A [`check`] may ask the server what stored code has left, before the connection is kept or released.
+//! [`upload`]. A whole answer is then [`settle`]d: each feature that follows answers has a file
+//! here. A [`check`] may ask the server what stored code has left, before the connection is kept or
+//! released.
 
 pub(super) mod announce;
 pub(super) mod check;

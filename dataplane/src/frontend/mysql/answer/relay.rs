@@ -25,8 +25,8 @@ pub(crate) enum Relayed {
     /// The server waits for a file of the client.
     FileRequest,
     Whole,
-    /// The server had too many statements for a prepare. Some are closed now, and the client has seen
-    /// nothing, so the request is to be sent again.
+    /// The server had too many statements for a prepare. Some are closed now, and the client has
+    /// seen nothing, so the request is to be sent again.
     MustRepeat,
 }
 

@@ -43,6 +43,7 @@ impl Suspicion {
         request: &Request,
         answer: &ServerResponse,
     ) {
+        let code = request.verdict.code();
         if let Some(pin) = request.verdict.pin() {
             // These errors occur before the statement starts.
             let kind = answer.error.as_ref().map(|error| error.kind());
@@ -55,12 +56,7 @@ impl Suspicion {
             if is_uncalled && request.view(core).is_some_and(is_missing) {
                 server.state.leave(Leftovers::OfSession);
             } else {
-                pin_by_code(
-                    &mut state.affinity,
-                    pin,
-                    request.verdict.code(),
-                    &request.facts,
-                );
+                pin_by_code(&mut state.affinity, pin, code, &request.facts);
             }
         }
 
@@ -71,14 +67,14 @@ impl Suspicion {
         }
         (core.hold).wake_for_check(|| entry.signaller(Signal::Review));
         // A late verdict may show dynamic SQL, and the text is gone by then.
-        let may_run_strings = request.verdict.code().suspects.has_dynamic_sql()
-            || core.hold.is_active() && request.traits.is_opaque();
+        let may_run_strings =
+            code.suspects.has_dynamic_sql() || core.hold.is_active() && request.traits.is_opaque();
         if may_run_strings && request.command.runs() {
             let (affinity, texts) = state.affinity_and_texts();
             note_strings(affinity, texts, request);
         }
-        if !request.verdict.code().suspects.is_empty() {
-            self.suspect(state, request.verdict.code(), &request.facts);
+        if !code.suspects.is_empty() {
+            self.suspect(state, code, &request.facts);
         } else if request.traits.effects.intersects(HOLDING)
             && state.affinity.pins.intersects(VARIABLE_HOLDS)
             && !state.affinity.pins.has_unseen_state()

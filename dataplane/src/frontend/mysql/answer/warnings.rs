@@ -98,8 +98,8 @@ impl Warnings {
         })
     }
 
-    /// The answer to a plain SHOW WARNINGS, or to a question for the counts, if the session has saved
-    /// its warnings.
+    /// The answer to a plain SHOW WARNINGS, or to a question for the counts, if the session has
+    /// saved its warnings.
     #[inline]
     pub(crate) fn saved_answer<'a>(&self, request: &'a Request) -> Option<SavedAnswer<'a>> {
         let warnings = self.0.as_deref()?;

@@ -89,8 +89,8 @@ pub(super) fn stake_of(affinity: &ConnectionAffinity) -> Stake {
     }
 }
 
-/// The client's error for a request that the pool has given no connection. `cure` names the pins that
-/// fill the pool.
+/// The client's error for a request that the pool has given no connection. `cure` names the pins
+/// that fill the pool.
 pub(super) fn no_connection_error(
     request: &Request,
     error: AcquireError,
@@ -111,8 +111,8 @@ pub(super) fn no_connection_error(
     ClientError::Node(error.node_error().with(text))
 }
 
-/// Whether someone has killed a read directly on `server`, which looks like a lost server. The session
-/// assumes so if the server still accepts logins and has run any KILL.
+/// Whether someone has killed a read directly on `server`, which looks like a lost server. The
+/// session assumes so if the server still accepts logins and has run any KILL.
 pub(super) async fn was_killed(core: &MysqlCore, server: &Server) -> bool {
     let asked = Box::pin(async {
         let login = Mysql::connect(&core.ctx, server, &core.account.key, &core.account.login);

@@ -281,8 +281,8 @@ impl MysqlSession {
         self.report_loss(&request, answer, outcome, interruption, rolled_back)
     }
 
-    /// Tells the client of a request that does not run again. `interruption` is the error of a KILL QUERY
-    /// or a time limit, and `rolled_back` the text for a lost transaction.
+    /// Tells the client of a request that does not run again. `interruption` is the error of a KILL
+    /// QUERY or a time limit, and `rolled_back` the text for a lost transaction.
     fn report_loss(
         &mut self,
         request: &Request,
@@ -389,8 +389,8 @@ impl MysqlSession {
         }
     }
 
-    /// Retries a read that lost its connection to `server`, unless it [`was_killed`] there: the sender
-    /// of that KILL does not want the read to run again.
+    /// Retries a read that lost its connection to `server`, unless it [`was_killed`] there: the
+    /// sender of that KILL does not want the read to run again.
     pub(crate) async fn run_unless_killed(&mut self, request: Request, server: &Server) -> Next {
         if !was_killed(&self.core, server).await {
             return self.start_dialogue(Task::Acquire(request, None));

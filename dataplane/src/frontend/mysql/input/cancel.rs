@@ -42,8 +42,8 @@ impl Kill {
         }
     }
 
-    /// Signals the target on behalf of `user`, and answers the client. Returns the rest of the text,
-    /// which runs if the KILL has succeeded and targets another session.
+    /// Signals the target on behalf of `user`, and answers the client. Returns the rest of the
+    /// text, which runs if the KILL has succeeded and targets another session.
     pub(crate) async fn run(
         self,
         client: &mut ClientSide,
@@ -120,8 +120,8 @@ pub(crate) fn cancel_statement(
     Ok(())
 }
 
-/// Like [`cancel_statement`], at the statement's time limit. A statement that may commit is reported
-/// as interrupted only if its server confirms that.
+/// Like [`cancel_statement`], at the statement's time limit. A statement that may commit is
+/// reported as interrupted only if its server confirms that.
 #[cold]
 pub(crate) fn stop_overdue(
     running: &mut RunningRequest,

@@ -17,8 +17,8 @@ pub(crate) struct IdleClock {
 }
 
 impl IdleClock {
-    /// Lets the idle time go on through work that no command has caused, such as giving a connection
-    /// back.
+    /// Lets the idle time go on through work that no command has caused, such as giving a
+    /// connection back.
     pub(crate) fn keep_running(&mut self) {
         self.keeps_running = true;
     }

@@ -119,8 +119,8 @@ impl UserChange<'_> {
         })
     }
 
-    /// Becomes the `proven` user, unless a server refuses the user or its schema. The session must have
-    /// ended on its server.
+    /// Becomes the `proven` user, unless a server refuses the user or its schema. The session must
+    /// have ended on its server.
     pub(crate) async fn finish(&mut self, config: &Snapshot, proven: ProvenUser<'_>) -> Next {
         let ProvenUser {
             user,

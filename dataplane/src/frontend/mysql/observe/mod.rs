@@ -1,5 +1,5 @@
-//! What only observes a session: the [`log`]s, the [`mirror`] and process lists ([`inspect`]). Any step
-//! may call these, and they change nothing else.
+//! What only observes a session: the [`log`]s, the [`mirror`] and process lists ([`inspect`]). Any
+//! step may call these, and they change nothing else.
 
 pub(super) mod inspect;
 pub(super) mod log;

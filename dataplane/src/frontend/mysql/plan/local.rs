@@ -15,7 +15,7 @@ use crate::frontend::mysql::input::cancel::Kill;
 use crate::frontend::mysql::input::packet::CommandPacket;
 use crate::frontend::mysql::reply::{RowFormat, number_column};
 use crate::frontend::mysql::request::ServerCommand;
-use crate::frontend::mysql::tunnel::fast_forward::tell_ending;
+use crate::frontend::tunnel::ending::Ending;
 
 /// What is left to do for a statement that needs no server.
 pub(crate) enum LocalOutcome {
@@ -26,8 +26,8 @@ pub(crate) enum LocalOutcome {
         full: bool,
         sequence: u8,
     },
-    /// The client has its error, and the session must give up its connection and end.
-    EndSession,
+    /// A `fast_forward` session must end, with an error of this sequence id.
+    Ended(Box<Ending>, u8),
 }
 
 impl Planner<'_> {
@@ -62,10 +62,7 @@ impl Planner<'_> {
                 });
             }
             Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, packet),
-            Action::Local(LocalAnswer::Ended(why)) => {
-                tell_ending(self.client, self.core, self.state, &why, sequence);
-                return LocalOutcome::EndSession;
-            }
+            Action::Local(LocalAnswer::Ended(why)) => return LocalOutcome::Ended(why, sequence),
             Action::Answer(text) => return LocalOutcome::Done(self.reply().ok(sequence, &text)),
             Action::Refuse(refusal) => refusal.error(),
             Action::Run(_) if !facts.effects.contains(Effects::KILLS) => {

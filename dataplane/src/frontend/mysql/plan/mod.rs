@@ -22,7 +22,7 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::route::RouteError;
 use quorumsql_policy::pipeline::rules::destination_for;
-use quorumsql_policy::pipeline::{Action, Plan};
+use quorumsql_policy::pipeline::{Action, Plan, Run};
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::byte;
@@ -199,6 +199,14 @@ impl Planner<'_> {
             facts,
             config,
         };
+        self.adapt(&mut request, run);
+        Continue(request)
+    }
+
+    /// Gives a new request what depends on the session as well as on the plan: its use of the
+    /// cache, its mirror, and a deferred BEGIN.
+    #[inline(always)]
+    fn adapt(&self, request: &mut Request, run: Run) {
         if let Some(policy) = run.cache
             && self.held.is_empty()
         {
@@ -206,7 +214,7 @@ impl Planner<'_> {
                 self.state,
                 self.core,
                 self.client.capabilities,
-                &request,
+                request,
                 *policy,
             )
             .unwrap_or_default();
@@ -216,7 +224,7 @@ impl Planner<'_> {
                 self.state,
                 self.core,
                 self.client.capabilities,
-                &mut request,
+                request,
                 plan,
             );
         }
@@ -225,15 +233,14 @@ impl Planner<'_> {
         }
         self.state
             .transaction
-            .lead(self.state.affinity.pins, self.held.get(), &mut request);
+            .lead(self.state.affinity.pins, self.held.get(), request);
         if request.attempts.needs_new_connection() && !self.state.affinity.pins.is_hard() {
             request.on_held = false;
         }
-        Continue(request)
     }
 
-    /// The request for a command that has no SQL text. It runs on the held connection or in the user's default
-    /// hostgroup. A change of schema goes to the new schema's hostgroup.
+    /// The request for a command that has no SQL text. It runs on the held connection or in the
+    /// user's default hostgroup. A change of schema goes to the new schema's hostgroup.
     #[cold]
     pub(crate) fn plan_without_rules(
         &self,

@@ -1,5 +1,6 @@
-//! A transaction that the client has open and no server has: its BEGIN is [deferred](DeferredBegin),
-//! or it was [lost](LostTransaction). All steps ask [`LocalTransaction`] about both.
+//! A transaction that the client has open and no server has: its BEGIN is
+//! [deferred](DeferredBegin), or it was [lost](LostTransaction). All steps ask [`LocalTransaction`]
+//! about both.
 
 use std::rc::Rc;
 
@@ -117,8 +118,8 @@ impl LocalTransaction {
         begin.lead(route, attempts, admission, runs, only_ends);
     }
 
-    /// Records that the connection of `request` has run the deferred BEGIN. Returns `false` if there
-    /// was none.
+    /// Records that the connection of `request` has run the deferred BEGIN. Returns `false` if
+    /// there was none.
     pub(crate) fn on_begun(
         &mut self,
         affinity: &mut ConnectionAffinity,

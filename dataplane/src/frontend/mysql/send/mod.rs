@@ -1,7 +1,8 @@
 //! The send step: the last [`checks`] on a request that has its connection, and the write.
 //!
-//! [`execute`] writes the execution of one of the session's prepared [`statements`], and [`nearest`]
-//! first rewrites a statement with `DISTANCE()`. [`begin`] has the BEGIN that is not sent yet.
+//! [`execute`] writes the execution of one of the session's prepared [`statements`], and
+//! [`nearest`] first rewrites a statement with `DISTANCE()`. [`begin`] has the BEGIN that is not
+//! sent yet.
 
 pub(super) mod begin;
 pub(super) mod checks;

@@ -7,8 +7,7 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use quorumsql_wire::sql::{Effects, StatementClass, Suspect, Suspects};
 
-use crate::frontend::mysql::answer::holds::OF_PREPARED;
-use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::request::{OF_PREPARED, Request};
 
 /// Whether the answer to a request can take the mark off its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]

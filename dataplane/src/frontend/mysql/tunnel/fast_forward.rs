@@ -45,8 +45,8 @@ pub(crate) fn reason_to_end(
     ending::review(&core.ctx, &core.origin, held, activity)
 }
 
-/// Tells a `fast_forward` session's client why the session ends. `sequence` is the sequence id of the
-/// answer to the client's current or next command.
+/// Tells a `fast_forward` session's client why the session ends. `sequence` is the sequence id of
+/// the answer to the client's current or next command.
 #[cold]
 pub(crate) fn tell_ending(
     client: &mut ClientSide,
