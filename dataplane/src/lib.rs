@@ -13,7 +13,7 @@
 //! |---|---|
 //! | [`DataPlane`] | The handle: starts workers, swaps the configuration, reads statistics. |
 //! | `frontend` | Logins and sessions in each protocol. `frontend/*/run.rs` shows the steps of a statement. |
-//! | `session` | A session's state, and the parts that both protocols share. |
+//! | `session` | The parts of a session that both protocols share. |
 //! | `mirror` | Runs the copies of mirrored statements. |
 //! | [`worker`] | The threads, and the state that the sessions of one thread share. |
 //! | [`logins`], [`client_limits`], [`private`] | Who may log in, how many clients may, and the listeners for the node's own clients. |

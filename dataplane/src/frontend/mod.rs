@@ -1,7 +1,7 @@
 //! The client side of the proxy: logins, and the sessions of both protocols.
 //!
-//! [`mysql`] and [`pgsql`] contain the protocol-specific code. Each step of a request has the same
-//! file and function name in both, and `run.rs` shows the order of the steps. The shared logic is
+//! [`mysql`] and [`pgsql`] contain the protocol-specific code. Each step of a request is a folder of
+//! the same name in both, and `run.rs` shows the order of the steps. The shared logic is
 //! in [`crate::session::parts`]. [`drive`] is the event loop of every session, and [`tunnel`]
 //! forwards replication traffic unchanged. This module has the login steps that both protocols
 //! share: the timeout, the PROXY header and the TLS handshake.

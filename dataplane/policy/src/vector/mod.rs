@@ -6,7 +6,7 @@
 //! statement with those keys in place of the call, and its result is relayed like any other.
 //!
 //! This module builds the SQL texts. The MySQL session runs them on its own server connection
-//! (`dataplane/src/frontend/mysql/nearest.rs`).
+//! (`dataplane/src/frontend/mysql/send/nearest.rs`).
 
 pub mod keys;
 pub mod statements;

@@ -60,7 +60,8 @@
 //! 2. If two parts must agree, let the method of one take the other, as [`Cache::look_up`]
 //!    takes the time limit and [`Admission::enter`] the route.
 //! 3. Give the `Request` or the session of each protocol a field of that type, and call it from
-//!    the steps that it concerns. If the part can wait or answer, add a step to both `run`s.
+//!    the folders of the steps that it concerns. If the part can wait or answer, let it return that
+//!    decision, and act on it in both `run`s.
 //!
 //! A part that is not configured must cost one branch and no allocation.
 
