@@ -189,7 +189,8 @@ impl<'a> Actor<'a> {
     }
 
     async fn warn(&mut self, id: usize) {
-        let sql = format!("SELECT name + 0 FROM items WHERE id = {id}");
+        // MySQL converts a bare TEXT column to a number without a warning.
+        let sql = format!("SELECT concat(name) + 0 FROM items WHERE id = {id}");
         self.ask(&sql, "0").await;
         let warning = format!("Warning,1292,Truncated incorrect DOUBLE value: 'name{id}'");
         self.ask("SHOW WARNINGS", &warning).await;
