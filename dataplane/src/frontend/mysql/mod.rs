@@ -26,11 +26,13 @@
 
 mod acquire;
 mod answer;
+mod client;
 mod failure;
 mod input;
 mod login;
 mod observe;
 mod obstacle;
+mod phase;
 mod plan;
 mod reply;
 mod request;

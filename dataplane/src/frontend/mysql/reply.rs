@@ -12,11 +12,11 @@ use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 
 use super::MysqlCore;
+use super::client::ClientSide;
 use super::input::packet::CommandPacket;
 use super::login::users::locked;
 use super::observe::log::log_error;
 use super::obstacle::ClientError;
-use super::session::ClientSide;
 use super::state::SessionState;
 use crate::frontend::drive::Next;
 

@@ -1,48 +1,38 @@
-//! The session of a logged-in client: the features that it is composed of, and its phase.
+//! The session of a logged-in client: the features that it is composed of.
 //!
 //! A step borrows only the features that it needs, as arguments or as a struct such as [`Planner`].
 
 use std::cell::RefCell;
-use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumsql_config::Server;
-use quorumsql_io::{Link, TICK, driver};
-use quorumsql_observe::logs::AuditEvent;
+use quorumsql_io::{TICK, driver};
 use quorumsql_observe::stats::digests::RowCounts;
-use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
 use quorumsql_servers::pins::mysql::Writes;
-use quorumsql_servers::pool::PooledConnection;
-use quorumsql_wire::mysql::Capabilities;
-use quorumsql_wire::mysql::upload::UploadScanner;
 
 use super::acquire::cleanup::Cleanup;
 use super::acquire::connection::HeldServer;
 use super::acquire::last_write::LastWrite;
-use super::acquire::pipelining::QueuedRequest;
 use super::answer::stored_code::Suspicion;
-use super::input::cancel::Kill;
+use super::client::ClientSide;
 use super::input::commands::Dispatcher;
 use super::input::deadline::{IdleClock, idle_limit};
-use super::input::packet::{ClientInput, CommandPacket};
+use super::input::packet::ClientInput;
 use super::login::MysqlIdentity;
 use super::login::users::UserChange;
+use super::phase::{Phase, Task};
 use super::plan::Planner;
 use super::plan::sharing::Judge;
 use super::reply::Reply;
 use super::request::{Request, ServerCommand};
-use super::running::RunningRequest;
 use super::send::statements::ClientStatement;
 use super::state::SessionState;
 use super::tunnel::binlog::Replication;
 use super::{MysqlCore, MysqlWorker};
 use crate::frontend::drive::{Next, drive};
-use crate::session::parts::{Idle, Log, TransactionSlot, Wait};
-use crate::worker::announce::Delivery;
+use crate::session::parts::{Idle, Log, TransactionSlot};
 use crate::worker::inspect::Inspect as _;
 use crate::worker::moves::{Departure, Resume, are_movable};
-use crate::worker::session::{Interruption, SessionGuard};
 
 /// The session of a logged-in client.
 pub(crate) struct MysqlSession {
@@ -58,123 +48,6 @@ pub(crate) struct MysqlSession {
     pub(crate) last_write: LastWrite,
     pub(crate) transaction_slot: TransactionSlot,
     pub(crate) phase: Phase,
-}
-
-/// The client's connection, and the session's entry with its worker.
-pub(crate) struct ClientSide {
-    pub(crate) link: Link,
-    pub(crate) entry: SessionGuard,
-    /// The capabilities negotiated with the client.
-    pub(crate) capabilities: Capabilities,
-}
-
-/// The state of the client's command.
-pub(crate) enum Phase {
-    /// No command is in progress.
-    Idle,
-    /// A server is answering the command.
-    Running(Box<RunningRequest>),
-    /// The command waits for its answer in a pipeline.
-    Queued(Box<QueuedRequest>),
-    /// The session is about to run a dialogue.
-    Dialogue(Box<Task>),
-}
-
-/// Work that takes several waits in a row, and so runs as a dialogue.
-pub(crate) enum Task {
-    /// Waits for the scan of a long text.
-    Scan(CommandPacket),
-    /// Prepares this connection, or one of the pool, and sends a request on it.
-    Acquire(Request, Option<PooledConnection<Mysql>>),
-    /// Retries a read that lost its connection to this server, unless the read was killed there.
-    RunUnlessKilled(Request, Server),
-    /// Waits for what a request needs before it may ask for a connection.
-    Wait(Request, Wait),
-    /// Holds an answer back until its server is proven to be the writer.
-    Prove(Box<RunningRequest>),
-    /// Queries the server for session state that its response did not report.
-    QuerySessionState(Box<RunningRequest>, SessionChanges),
-    /// Waits until the other nodes know of the request's DDL, and then relays its answer.
-    Announce(Box<RunningRequest>, Delivery),
-    /// Forwards the client's file for `LOAD DATA LOCAL` to the server.
-    Upload(Box<RunningRequest>, UploadScanner),
-    /// Asks a server whether the session has a lock, or state that stored code may have left.
-    Check(PooledConnection<Mysql>),
-    /// Reads the user variables for which the session holds a connection, and releases that.
-    GiveWay(PooledConnection<Mysql>),
-    /// Clears leftover state from a connection and returns the connection to the pool.
-    GiveBack(PooledConnection<Mysql>),
-    Kill(Kill),
-    ShowProcesses {
-        full: bool,
-        sequence: u8,
-    },
-    ChangeUser(CommandPacket),
-    ResetSession(u8),
-    /// Serves a replication command.
-    Replicate(CommandPacket),
-    End,
-}
-
-impl ClientSide {
-    /// Runs `work` to its end, unless the client closes or a signal comes first.
-    pub(crate) fn watch<F: Future + Unpin>(
-        &mut self,
-        work: F,
-    ) -> impl Future<Output = Result<F::Output, Interruption>> {
-        self.entry.watch(&mut self.link, work)
-    }
-
-    pub(crate) fn audit(&self, core: &MysqlCore, event: AuditEvent) {
-        core.log(&self.entry).audit(&self.link, event);
-    }
-}
-
-impl Phase {
-    /// Takes out the running request, if there is one, and leaves the session idle.
-    #[inline]
-    pub(crate) fn take_running(&mut self) -> Option<Box<RunningRequest>> {
-        match std::mem::replace(self, Self::Idle) {
-            Self::Running(running) => Some(running),
-            other => {
-                *self = other;
-                None
-            }
-        }
-    }
-
-    /// The request that a server is answering.
-    pub(crate) fn request(&self) -> Option<&Request> {
-        match self {
-            Self::Running(running) => Some(&running.request),
-            Self::Queued(queued) => Some(queued.request()),
-            Self::Idle | Self::Dialogue(_) => None,
-        }
-    }
-
-    /// The connection of the running request, or on which the next dialogue finishes one.
-    pub(crate) fn connection(&self) -> Option<&PooledConnection<Mysql>> {
-        let Self::Dialogue(task) = self else {
-            return self.server();
-        };
-        match &**task {
-            Task::QuerySessionState(running, _)
-            | Task::Announce(running, _)
-            | Task::Upload(running, _)
-            | Task::Prove(running) => Some(&running.server),
-            Task::Check(server) | Task::GiveWay(server) | Task::GiveBack(server) => Some(server),
-            _ => None,
-        }
-    }
-
-    /// The connection of the running request.
-    pub(crate) fn server(&self) -> Option<&PooledConnection<Mysql>> {
-        if let Self::Running(running) = self {
-            Some(&running.server)
-        } else {
-            None
-        }
-    }
 }
 
 impl MysqlSession {

@@ -20,9 +20,9 @@ use super::cleanup::reset;
 use super::connection::number;
 use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::answer::insert_id;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::obstacle::{ClientError, LossCause, Obstacle};
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::worker::session::{Interruption, Signal};
 

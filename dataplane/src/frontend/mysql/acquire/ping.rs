@@ -10,9 +10,9 @@ use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::sql::Effects;
 
 use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::obstacle::{LossCause, Obstacle};
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::session::parts::{is_silent_writer, note_answer};
 use crate::worker::session::{Interruption, Signal};

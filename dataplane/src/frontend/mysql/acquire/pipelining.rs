@@ -14,10 +14,11 @@ use quorumsql_wire::sql::FoundRows;
 
 use super::connection::HeldServer;
 use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::client::ClientSide;
+use crate::frontend::mysql::phase::Phase;
 use crate::frontend::mysql::request::{Request, ServerCommand};
 use crate::frontend::mysql::running::RunningRequest;
 use crate::frontend::mysql::send::residue::Mark;
-use crate::frontend::mysql::session::{ClientSide, Phase};
 use crate::frontend::mysql::state::SessionState;
 use crate::session::parts::{Checkout, OpenLoan, PIPELINE_DISCARD_LIMIT};
 

@@ -9,11 +9,11 @@ pub(super) mod announce;
 pub(super) mod check;
 pub(super) mod counts;
 pub(super) mod holds;
-pub(super) mod ids;
 pub(super) mod insert_id;
 pub(super) mod pins;
+pub(super) mod process_ids;
 pub(super) mod relay;
-pub(super) mod set;
+pub(super) mod settings;
 pub(super) mod settle;
 pub(super) mod stored_code;
 pub(super) mod upload;
@@ -34,11 +34,12 @@ use super::acquire::giving_way::{gives_way_after, is_needed_elsewhere, may_give_
 use super::observe::log::log_answer;
 use super::observe::mirror::end_mirror;
 use super::obstacle::ConnectionLost;
+use super::phase::Task;
 use super::plan::cache;
 use super::request::{Request, ServerCommand};
 use super::running::RunningRequest;
 use super::send::residue::{Mark, proves_no_change};
-use super::session::{MysqlSession, Task};
+use super::session::MysqlSession;
 use crate::frontend::drive::Next;
 use crate::session::parts::note_answer;
 use stored_code::is_pinned_by_report;
@@ -127,7 +128,13 @@ impl MysqlSession {
                 client.entry.begin_transaction(core.ctx.ticker());
             }
             insert_id::follow_answer(&mut state.affinity, server, request, answer, failed);
-            ids::note_connection_id(core, &client.entry, self.identity.user(), server, request);
+            process_ids::note_connection_id(
+                core,
+                &client.entry,
+                self.identity.user(),
+                server,
+                request,
+            );
             // A server applies global privileges only at login. A failed statement does not count,
             // because any user could then empty the pools.
             if request.traits.effects.contains(Effects::CHANGES_ACCOUNTS) && failed == Failed::No {

@@ -21,7 +21,7 @@ use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass};
 use super::counts;
 use super::holds::{HOLDING, follow_holds};
 use super::pins::{follow_locks, follow_names};
-use super::set::SetValues;
+use super::settings::SetValues;
 use crate::frontend::mysql::RESET_LIMIT;
 use crate::frontend::mysql::obstacle::ConnectionLost;
 use crate::frontend::mysql::request::{Request, ServerCommand};

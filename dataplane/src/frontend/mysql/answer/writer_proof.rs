@@ -6,8 +6,8 @@ use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::running::RunningRequest;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::session::parts::{UNPROVEN, confirm_writer, is_unproven};
 use crate::worker::WorkerContext;

@@ -16,10 +16,11 @@ use quorumsql_wire::mysql::ResponseScanner;
 
 use super::acquire::connection::forget_connection;
 use super::obstacle::{ClientError, LossCause, Obstacle};
+use super::phase::Task;
 use super::plan::cache::timeout_error;
 use super::plan::sharing::earlier_verdict_wait;
 use super::request::Request;
-use super::session::{MysqlSession, Task};
+use super::session::MysqlSession;
 use super::side_connection::KillTarget;
 use crate::frontend::drive::Next;
 use crate::session::parts::{

@@ -8,10 +8,10 @@ use quorumsql_errors::NodeError;
 
 use super::packet::CommandPacket;
 use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::obstacle::LossCause;
 use crate::frontend::mysql::reply::Reply;
 use crate::frontend::mysql::running::RunningRequest;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::side_connection::{KILLS, KillTarget};
 use crate::frontend::mysql::state::SessionState;
 use crate::session::parts::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::command::byte;
 
 use super::packet::CommandPacket;
 use crate::frontend::mysql::MysqlCore;
-use crate::frontend::mysql::session::ClientSide;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::state::{SessionState, Texts};
 use crate::worker::session::{Interruption, Signal};
 

@@ -25,8 +25,9 @@ use quorumsql_wire::mysql::handshake::{
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
+use super::client::ClientSide;
 use super::reply::send_packets;
-use super::session::{ClientSide, MysqlSession};
+use super::session::MysqlSession;
 use super::state::SessionState;
 use super::{MysqlCore, MysqlWorker};
 use crate::client_limits::Permit;

@@ -26,9 +26,9 @@ use super::proof::{Attempt, LoginWire};
 use super::{MysqlIdentity, first_schema, pool_key};
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::input::commands::use_facts;
 use crate::frontend::mysql::reply::Reply;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::worker::session::SessionEntry;
 

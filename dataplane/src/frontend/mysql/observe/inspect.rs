@@ -12,10 +12,11 @@ use quorumsql_servers::pool::PooledConnection;
 
 use crate::frontend::mysql::acquire::connection::HeldServer;
 use crate::frontend::mysql::acquire::giving_way::may_give_way;
-use crate::frontend::mysql::answer::{check, ids};
+use crate::frontend::mysql::answer::{check, process_ids};
+use crate::frontend::mysql::phase::{Phase, Task};
 use crate::frontend::mysql::plan::drain;
 use crate::frontend::mysql::request::ServerCommand;
-use crate::frontend::mysql::session::{MysqlSession, Phase, Task};
+use crate::frontend::mysql::session::MysqlSession;
 use crate::session::parts::{Wait, describe_held};
 use crate::worker::inspect::{Inspect, OpenTransaction, ServerIds};
 
@@ -86,7 +87,7 @@ impl Inspect for MysqlSession {
         let in_hand = connection_in_hand(&self.phase, &self.held, self.state.affinity.pins);
         let id = |server: &PooledConnection<Mysql>| server.state.thread_id;
         ServerIds {
-            kept: ids::kept_id(
+            kept: process_ids::kept_id(
                 &self.core,
                 &self.client.entry,
                 in_hand,

@@ -10,9 +10,9 @@ use quorumsql_wire::sql::Effects;
 
 use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::answer::counts;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::request::{Request, ServerCommand};
 use crate::frontend::mysql::send::execute::put_execute;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::session::parts::{Cache, CacheLookup};
 

@@ -10,7 +10,7 @@ use super::Planner;
 use super::sender::LocalAnswer;
 use super::show::{internal_session, tls_status};
 use crate::frontend::drive::Next;
-use crate::frontend::mysql::answer::ids;
+use crate::frontend::mysql::answer::process_ids;
 use crate::frontend::mysql::input::cancel::Kill;
 use crate::frontend::mysql::input::packet::CommandPacket;
 use crate::frontend::mysql::reply::{RowFormat, number_column};
@@ -94,7 +94,7 @@ impl Planner<'_> {
                     // KILL accepts this id.
                     SessionValue::ConnectionId => (
                         self.core.connection_id_column(name),
-                        ids::tell_connection_id(
+                        process_ids::tell_connection_id(
                             self.core,
                             &self.client.entry,
                             self.held,

@@ -30,6 +30,7 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts}
 
 use super::acquire::connection::HeldServer;
 use super::answer::upload;
+use super::client::ClientSide;
 use super::input::packet::CommandPacket;
 use super::login::MysqlIdentity;
 use super::observe::log::{count_answered, count_kind, is_observed, log_plan};
@@ -37,7 +38,6 @@ use super::observe::mirror::begin_mirror;
 use super::reply::Reply;
 use super::request::{Request, ServerCommand};
 use super::send::nearest::NearestForm;
-use super::session::ClientSide;
 use super::state::SessionState;
 use super::{MysqlCore, MysqlWorker};
 use crate::session::parts::{Admission, Attempts, Cache, DeferredBegin, Route};

@@ -15,8 +15,8 @@ use serde_json::json;
 use super::Planner;
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::reply::{Reply, RowFormat, number_column};
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::worker::session::SessionEntry;
 

@@ -19,7 +19,7 @@ use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
 
 use super::MysqlCore;
-use super::answer::ids;
+use super::answer::process_ids;
 use super::obstacle::{LossCause, Obstacle};
 use super::request::{Request, ServerCommand};
 use super::state::SessionState;
@@ -44,7 +44,7 @@ pub(crate) fn write(
     server: &mut PooledConnection<Mysql>,
     request: &mut Request,
 ) -> Result<Sent, Obstacle> {
-    ids::note_use(entry, server, request);
+    process_ids::note_use(entry, server, request);
     (request.cache).on_sent(core.scope(), &request.config.mysql, server);
     (entry.log).with(|trace| trace.sent_to(server.row().hostgroup(), server.row().address()));
     if let Some(mirrored) = &mut request.mirrored {

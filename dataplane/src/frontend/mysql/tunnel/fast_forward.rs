@@ -10,8 +10,8 @@ use quorumsql_servers::pins::PinSet;
 
 use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::acquire::connection::HeldServer;
+use crate::frontend::mysql::client::ClientSide;
 use crate::frontend::mysql::reply::Reply;
-use crate::frontend::mysql::session::ClientSide;
 use crate::frontend::mysql::state::SessionState;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::worker::session::SessionEntry;
