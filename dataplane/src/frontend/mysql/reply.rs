@@ -9,26 +9,30 @@ use quorumsql_wire::mysql::column::{
 };
 use quorumsql_wire::mysql::command::refusal;
 use quorumsql_wire::mysql::params::Value;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, PacketWriter, Status};
+use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 
 use super::MysqlCore;
-use super::log::log_error;
-use super::packet::CommandPacket;
-use super::users::locked;
+use super::client::ClientSide;
+use super::input::packet::CommandPacket;
+use super::login::users::locked;
+use super::observe::log::log_error;
+use super::obstacle::ClientError;
+use super::state::SessionState;
 use crate::frontend::drive::Next;
-use crate::session::mysql::state::SessionState;
-use crate::worker::session::SessionEntry;
+
+/// The sequence id of the answer to a command that the client has yet to send.
+pub(crate) const NEXT_ANSWER: u8 = 1;
 
 /// How rows are written: for COM_QUERY, or for COM_STMT_EXECUTE.
 #[derive(Clone, Copy)]
-pub(super) enum RowFormat {
+pub(crate) enum RowFormat {
     Text,
     Binary,
 }
 
 /// Sends the packets that `fill` writes, the first with `sequence`, and returns their size in
 /// bytes. A broken connection shows at the next receive.
-pub(super) fn send_packets(
+pub(crate) fn send_packets(
     link: &mut Link,
     sequence: u8,
     fill: impl FnOnce(&mut PacketWriter<'_>),
@@ -40,45 +44,48 @@ pub(super) fn send_packets(
 }
 
 /// The column of a function that returns an integer.
-pub(super) fn number(name: &str) -> Column {
+pub(crate) fn number_column(name: &str) -> Column {
     Column {
         flags: flag::NOT_NULL | flag::BINARY,
         ..Column::integer(name)
     }
 }
 
-impl SessionState {
-    /// The status flags for the proxy's own answers.
-    fn status(&self) -> Status {
-        let state = self;
-        let mut status = Status(state.modes.0 & Status::QUOTING_MODES.0);
-        // A driver that sees no open transaction may skip the COMMIT or ROLLBACK that ends a lost one.
-        let is_open = state.is_in_transaction() || state.lost_transaction.is_some();
-        for (_, bit) in [
-            (state.settings.autocommit, Status::AUTOCOMMIT),
-            (is_open, Status::IN_TRANS),
-        ]
-        .iter()
-        .filter(|(on, _)| *on)
-        {
-            status = status.with(*bit);
-        }
-        status
+/// The status flags for the proxy's own answers.
+fn status_of(state: &SessionState) -> Status {
+    let mut status = Status(state.quoting.modes().0 & Status::QUOTING_MODES.0);
+    if state.settings.autocommit {
+        status = status.with(Status::AUTOCOMMIT);
     }
+    // A driver that sees no open transaction may skip the COMMIT or ROLLBACK that ends a lost one.
+    if state.is_in_transaction() || state.transaction.is_lost() {
+        status = status.with(Status::IN_TRANS);
+    }
+    status
 }
 
 /// Writes the answers that a session gives itself, and updates the session's counts and logs.
-pub(super) struct Reply<'a> {
-    pub(super) link: &'a mut Link,
-    pub(super) state: &'a mut SessionState,
-    pub(super) capabilities: Capabilities,
-    pub(super) core: &'a MysqlCore,
-    pub(super) entry: &'a SessionEntry,
+pub(crate) struct Reply<'a> {
+    client: &'a mut ClientSide,
+    core: &'a MysqlCore,
+    state: &'a mut SessionState,
 }
 
-impl Reply<'_> {
+impl<'a> Reply<'a> {
+    pub(crate) fn new(
+        client: &'a mut ClientSide,
+        core: &'a MysqlCore,
+        state: &'a mut SessionState,
+    ) -> Self {
+        Self {
+            client,
+            core,
+            state,
+        }
+    }
+
     fn send(&mut self, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Next {
-        let sent = send_packets(self.link, sequence, fill);
+        let sent = send_packets(&mut self.client.link, sequence, fill);
         self.core.stats().bytes_sent.add(sent as u64);
         Next::Wait
     }
@@ -86,10 +93,10 @@ impl Reply<'_> {
     /// Sends OK with an optional text. `sequence` is the sequence id after the request's last
     /// packet.
     #[cold]
-    pub(super) fn ok(&mut self, sequence: u8, info: &str) -> Next {
-        self.state.row_count = 0;
+    pub(crate) fn ok(&mut self, sequence: u8, info: &str) -> Next {
+        self.state.counts.note_ok();
         let ok = OkPacket {
-            status: self.state.status(),
+            status: status_of(self.state),
             info: info.as_bytes(),
             ..OkPacket::default()
         };
@@ -97,10 +104,10 @@ impl Reply<'_> {
     }
 
     /// Sends EOF, or OK with 0xFE to a client with DEPRECATE_EOF.
-    pub(super) fn eof(&mut self, sequence: u8) -> Next {
-        self.state.row_count = -1;
-        let capabilities = self.capabilities;
-        let status = self.state.status();
+    pub(crate) fn eof(&mut self, sequence: u8) -> Next {
+        self.state.counts.note_no_count();
+        let capabilities = self.client.capabilities;
+        let status = status_of(self.state);
         self.send(sequence, |packets| {
             End {
                 status,
@@ -112,62 +119,73 @@ impl Reply<'_> {
 
     /// Sends, counts and logs an error.
     #[cold]
-    pub(super) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
-        self.state.row_count = -1;
+    pub(crate) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
+        self.state.counts.note_no_count();
         self.core.stats().own_errors.add(1);
         let message = error.into();
         let sender = Sender::Node(message.error);
         let err = ErrPacket::new(message);
         self.core
-            .log(self.entry)
+            .log(&self.client.entry)
             .note_client_error(sender, &err.code, &err.message);
-        log_error(&self.entry.log, || Some(err.clone()));
+        log_error(&self.client.entry.log, || Some(err.clone()));
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
     }
 
+    #[cold]
+    pub(crate) fn refusal(&mut self, sequence: u8, error: ClientError) -> Next {
+        match error {
+            ClientError::Node(error) => self.error(sequence, error),
+            ClientError::Server(payload) => self.payload(sequence, &payload),
+            ClientError::ServerLogin(payload) => {
+                self.payload_of(Sender::ServerLogin, sequence, &payload)
+            }
+        }
+    }
+
     /// Sends a payload unchanged, such as a server's error.
-    pub(super) fn payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
+    pub(crate) fn payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
         self.payload_of(Sender::Server, sequence, payload)
     }
 
     /// Sends a payload unchanged. If it is an error, it counts as one of `sender`.
-    pub(super) fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
+    fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
         if let Ok(err) = ErrPacket::decode(payload) {
-            self.state.row_count = -1;
+            self.state.counts.note_no_count();
             self.core
-                .log(self.entry)
+                .log(&self.client.entry)
                 .note_client_error(sender, &err.code, &err.message);
-            log_error(&self.entry.log, || Some(err));
+            log_error(&self.client.entry.log, || Some(err));
         }
         self.send(sequence, |packets| packets.payload(payload))
     }
 
     /// Sends OK for a statement that is not the last of its text.
-    pub(super) fn ok_before_more(&mut self, sequence: u8) {
-        self.state.row_count = 0;
+    pub(crate) fn ok_before_more(&mut self, sequence: u8) {
+        self.state.counts.note_ok();
         let ok = OkPacket {
-            status: self.state.status().with(Status::MORE_RESULTS),
+            status: status_of(self.state).with(Status::MORE_RESULTS),
             ..OkPacket::default()
         };
         let _ = self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
     }
 
     /// Sends a result set.
-    pub(super) fn rows<const N: usize>(
+    pub(crate) fn rows<const N: usize>(
         &mut self,
         sequence: u8,
         format: RowFormat,
         columns: &[Column; N],
         rows: &[[Option<String>; N]],
     ) -> Next {
-        let capabilities = self.capabilities;
-        let status = self.state.status();
-        self.state.row_count = -1;
+        let capabilities = self.client.capabilities;
+        let status = status_of(self.state);
+        self.state.counts.note_no_count();
         let counts = RowCounts {
             affected: 0,
             sent: rows.len() as u64,
         };
-        self.entry.log.with(|trace| trace.stop(counts));
+        self.client.entry.log.with(|trace| trace.stop(counts));
         self.send(sequence, |packets| {
             write_columns(columns, capabilities, status, packets);
             for row in rows {
@@ -193,11 +211,11 @@ impl Reply<'_> {
 
     /// Sends a server's result set from its `payloads`, which lack the packet that ends it.
     #[cold]
-    pub(super) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
-        self.state.row_count = -1;
-        let capabilities = self.capabilities;
+    pub(crate) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
+        self.state.counts.note_no_count();
+        let capabilities = self.client.capabilities;
         let end = End {
-            status: self.state.status(),
+            status: status_of(self.state),
             warnings: 0,
         };
         self.send(sequence, |packets| {
@@ -207,31 +225,33 @@ impl Reply<'_> {
     }
 
     /// Sends the only row of a SELECT.
-    pub(super) fn row<const N: usize>(
+    pub(crate) fn row<const N: usize>(
         &mut self,
         sequence: u8,
         format: RowFormat,
         columns: &[Column; N],
         row: [Option<String>; N],
     ) -> Next {
-        self.state.note_local_select();
+        self.state
+            .counts
+            .note_local_select(&mut self.state.affinity.count);
         self.rows(sequence, format, columns, &[row])
     }
 
     #[cold]
-    pub(super) fn refuse_schema(&mut self, sequence: u8, schema: &str) -> Next {
+    pub(crate) fn refuse_schema(&mut self, sequence: u8, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
         self.error(sequence, NodeError::SchemaLocked.with(text))
     }
 
-    pub(super) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
+    pub(crate) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
         let text =
             format!("Unknown prepared statement handler ({id}) given to mysql_stmt_precheck");
         self.error(sequence, NodeError::UnknownStatement.with(text))
     }
 
     #[cold]
-    pub(super) fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
+    pub(crate) fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
         self.core.stats().unexpected_packets.add(1);
         let text = refusal(packet.payload()[0]);
         self.error(packet.sequence, NodeError::UnknownCommand.with(text))
@@ -240,10 +260,10 @@ impl Reply<'_> {
     /// Ends a session whose text has left the locked schema in a way that the scan could not see.
     /// Either schema would be wrong for the next statement.
     #[cold]
-    pub(super) fn end_outside_schema(&mut self, schema: &str) -> Next {
+    pub(crate) fn end_outside_schema(&mut self, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
-        tracing::warn!(client = %self.link.peer_addr(), "session ends: {text}");
-        let _told = self.refuse_schema(1, schema);
+        tracing::warn!(client = %self.client.link.peer_addr(), "session ends: {text}");
+        let _told = self.refuse_schema(NEXT_ANSWER, schema);
         Next::End
     }
 }

@@ -60,7 +60,8 @@
 //! 2. If two parts must agree, let the method of one take the other, as [`Cache::look_up`]
 //!    takes the time limit and [`Admission::enter`] the route.
 //! 3. Give the `Request` or the session of each protocol a field of that type, and call it from
-//!    the steps that it concerns. If the part can wait or answer, add a step to both `run`s.
+//!    the folders of the steps that it concerns. If the part can wait or answer, let it return that
+//!    decision, and act on it in both `run`s.
 //!
 //! A part that is not configured must cost one branch and no allocation.
 
@@ -103,7 +104,7 @@ pub(crate) use loss::{EndCause, Loss, LossOutcome, LostRequest, Stake};
 pub(crate) use mapping::{CannotFollow, Followed};
 pub(crate) use mirror::Mirror;
 pub(crate) use ping::{is_silent_writer, note_answer};
-pub(crate) use pipelining::{PIPELINE_DISCARD_LIMIT, count_pipelined};
+pub(crate) use pipelining::{Checkout, Loan, OpenLoan, PIPELINE_DISCARD_LIMIT, count_pipelined};
 pub(crate) use reader::Route;
 pub(crate) use rejection::{Rejection, RejectionOutcome};
 pub(crate) use rules::{Attempts, retry_after};
@@ -111,4 +112,6 @@ pub(crate) use scope::Scope;
 pub(crate) use session_core::SessionCore;
 pub(crate) use sharing::PinSource;
 pub(crate) use wait::{IDLE_HOLD, Idle, Wait};
-pub(crate) use writer_proof::{ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven};
+pub(crate) use writer_proof::{
+    ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven, stand_aside,
+};

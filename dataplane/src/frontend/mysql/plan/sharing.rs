@@ -1,0 +1,266 @@
+//! The judge step: decides whether a statement's stored code pins the session, and chooses the
+//! connection accordingly.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
+use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::{Basis, CatalogWait, CodeEffects, ReadRisk, View};
+use quorumsql_wire::sql::{Effects, StatementClass};
+
+use crate::frontend::mysql::MysqlCore;
+use crate::frontend::mysql::acquire::connection::HeldServer;
+use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::state::SessionState;
+use crate::session::parts::Wait;
+
+/// A connection on which stored code may have left state. The session sets it aside while its
+/// statements go to another failover domain.
+pub(crate) struct Parked {
+    pub(crate) server: PooledConnection<Mysql>,
+    affinity: ConnectionAffinity,
+}
+
+/// What the catalog of stored code says about a request.
+#[derive(Default)]
+pub(crate) struct Verdict {
+    /// The judge step is done, and need not be repeated after a wait.
+    is_done: bool,
+    basis: Basis,
+    may_pin: bool,
+    pin: Option<Pin>,
+    calls_write: bool,
+    code: CodeEffects,
+}
+
+impl Verdict {
+    #[inline]
+    pub(crate) fn basis(&self) -> Basis {
+        self.basis
+    }
+
+    /// Whether a verdict that has not come yet may pin the session.
+    #[inline]
+    pub(crate) fn may_pin(&self) -> bool {
+        self.may_pin
+    }
+
+    /// Why stored code pins the session after the request.
+    #[inline]
+    pub(crate) fn pin(&self) -> Option<Pin> {
+        self.pin
+    }
+
+    /// Whether the statement calls a routine that may write.
+    #[inline]
+    pub(crate) fn calls_write(&self) -> bool {
+        self.calls_write
+    }
+
+    /// The effects of the stored code that the request may run.
+    #[inline]
+    pub(crate) fn code(&self) -> &CodeEffects {
+        &self.code
+    }
+
+    /// Has the request judged again on its next pass.
+    pub(crate) fn reopen(&mut self) {
+        self.is_done = false;
+    }
+}
+
+/// The parts of a session that the judge step changes, when it parks or unparks a connection.
+pub(crate) struct Judge<'a> {
+    pub(crate) core: &'a mut MysqlCore,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) held: &'a mut HeldServer,
+}
+
+impl Judge<'_> {
+    /// Checks a request against the catalog of stored code. Breaks if the request must first wait
+    /// for the catalog.
+    #[inline]
+    pub(crate) fn check(&mut self, request: &mut Request) -> ControlFlow<CatalogWait> {
+        if request.verdict.is_done {
+            return Continue(());
+        }
+        // A plain SET or USE runs no stored code, and does not wait for a writer.
+        let traits = request.traits;
+        let is_plain = matches!(traits.class, StatementClass::Set | StatementClass::Use)
+            && !(traits.effects).intersects(Effects::CALLS_UNKNOWN | Effects::MULTI)
+            && !request.facts.names_table;
+        if request.command.runs() && !is_plain && !is_declared_stateless(traits.multiplex) {
+            match request.view(self.core) {
+                Some(view) => {
+                    self.core.refresh(&view);
+                    let ticket = self.ticket_for(request, &view);
+                    let (side, route) = (&request.config.mysql, &request.route);
+                    if let Some(wait) = MysqlCore::catalog_wait(&view, ticket, side, route) {
+                        return Break(wait);
+                    }
+                    self.judge_by(request, &view, ticket);
+                }
+                None => request.verdict.pin = self.core.pin_of_user(),
+            }
+        }
+        self.place(request);
+        Continue(())
+    }
+
+    /// Judges a request that has waited for `view`.
+    pub(crate) fn check_after_wait(&mut self, request: &mut Request, view: &View) {
+        let ticket = self.ticket_for(request, view);
+        self.judge_by(request, view, ticket);
+        self.place(request);
+    }
+
+    #[inline]
+    fn ticket_for(&self, request: &Request, view: &View) -> u64 {
+        self.core.ticket_for(
+            view,
+            self.state.texts().schema_of(request),
+            [&**request.facts],
+        )
+    }
+
+    #[inline]
+    fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
+        self.judge_read(request, view);
+        request.verdict.basis = view.basis(ticket);
+        request.verdict.may_pin = self.core.awaits_verdict(view, ticket);
+        if request.verdict.may_pin {
+            request.cache.leave();
+        }
+        self.core.follow_defaults(view);
+        if self.core.account.login.awaits_poll {
+            self.core.follow_accounts();
+        }
+        let schema = self.state.texts().schema_of(request);
+        let calls = if request.traits.is_opaque() {
+            view.judge_calls(schema, &request.facts)
+        } else {
+            CodeEffects::default()
+        };
+        request.verdict.calls_write =
+            calls.writes && !request.facts.calls_only_vectors || request.writes_implicitly();
+        request.verdict.code = view.catalog().judge(schema, &request.facts, calls);
+        request.verdict.pin = request.verdict.code.pin();
+        if view.catalog().reads_may_pin(schema) && opens_transaction(self.state, request) {
+            self.move_to_writer(request);
+        }
+        // Vector functions only read, and the catalog has shown that these leave no session state.
+        if request.facts.calls_only_vectors && !request.may_leave_state() {
+            request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
+        }
+    }
+
+    /// Treats a read as a write unless the catalog shows that it is none.
+    #[inline]
+    fn judge_read(&self, request: &mut Request, view: &View) {
+        let schema = self.state.texts().schema_of(request);
+        let risk = view.read_risk(&self.core.ctx.catalogs, schema, &request.facts);
+        if risk != ReadRisk::None {
+            request.traits.effects |= Effects::WRITES_IMPLICITLY;
+            request.cache.leave();
+        }
+        if risk == ReadRisk::MayWrite {
+            self.move_to_writer(request);
+        }
+    }
+
+    /// Chooses the connection of a judged request: a parked one, or one of the writer if the
+    /// request will pin the session.
+    #[inline]
+    fn place(&mut self, request: &mut Request) {
+        request.verdict.is_done = true;
+        if !request.on_held
+            && (self.state.affinity.pins.has_unseen_state() || self.core.parking.is_used())
+        {
+            self.change_domain(request);
+        }
+        // The writer has neither a reader's warnings nor a replica's own index.
+        let must_stay = || {
+            request.on_held && self.state.affinity.concerns(&request.traits)
+                || request.route.read().is_confined()
+        };
+        if request.may_leave_state() || request.verdict.may_pin && !must_stay() {
+            self.move_to_writer(request);
+        }
+    }
+
+    /// Sends a request to the writer, unless the session cannot leave its connection.
+    #[inline(never)]
+    fn move_to_writer(&self, request: &mut Request) {
+        if !self.state.affinity.pins.is_hard()
+            && self
+                .core
+                .pin_on_writer(&request.config.mysql, &mut request.route)
+        {
+            let writer = request.route.hostgroup();
+            request.on_held = (self.held.get())
+                .is_some_and(|held| held.hostgroup() == writer && held.is_current());
+        }
+    }
+
+    /// Switches to the session's connection in the request's failover domain, if it has one. A
+    /// pinned connection to another domain is parked.
+    #[cold]
+    fn change_domain(&mut self, request: &mut Request) {
+        let side = &request.config.mysql;
+        let wanted = request.route.hostgroup();
+        let is_near = |server: &PooledConnection<Mysql>| {
+            side.writer_of(server.hostgroup()) == side.writer_of(wanted)
+        };
+        let own = self.core.parking.unpark(side, wanted);
+        let is_hidden = self.state.affinity.pins.has_unseen_state();
+        if let Some(server) = self
+            .held
+            .take_if(|held| !is_near(held) && (is_hidden || own.is_some()))
+        {
+            let affinity = self.state.take_affinity();
+            if is_hidden {
+                (self.core.parking).park(server.hostgroup(), Parked { server, affinity });
+            } else {
+                self.core.release(server);
+            }
+        }
+        if let Some(Parked { server, affinity }) = own {
+            self.held.put(server);
+            self.state.affinity = affinity;
+        }
+        if let Some(held) = self.held.get()
+            && self.state.affinity.pins.has_unseen_state()
+        {
+            held.claim();
+            request.route.move_to_writer(held.hostgroup());
+            request.on_held = true;
+        }
+    }
+}
+
+/// Whether the request's connection stays with the session for later statements.
+fn opens_transaction(state: &SessionState, request: &Request) -> bool {
+    request.facts.begins() || state.transaction.is_deferred() || !state.settings.autocommit
+}
+
+/// Whether the request must wait for the verdict on an earlier write. A transaction does not: it
+/// has begun before that write's connection was lost, and in another hostgroup.
+#[inline]
+pub(crate) fn lacks_earlier_verdict(core: &MysqlCore, pins: PinSet, request: &Request) -> bool {
+    core.hold.must_wait() && request.command.runs() && !pins.in_transaction()
+}
+
+/// The wait of a request that [`lacks_earlier_verdict`]. The request is judged again afterwards.
+#[cold]
+pub(crate) fn earlier_verdict_wait(core: &MysqlCore, request: &mut Request) -> Wait {
+    request.verdict.reopen();
+    request.cache.leave();
+    let sets_context = request.facts.sets_context();
+    core.verdict_wait(
+        &request.config.mysql,
+        request.route.hostgroup(),
+        sets_context,
+    )
+}
