@@ -32,7 +32,7 @@ pub(crate) struct QueuedRequest {
 /// The answer that a pipeline has handed to a queued request.
 pub(crate) struct QueuedAnswer {
     pub(crate) running: Box<RunningRequest>,
-    /// Set if other sessions' answers follow on the connection.
+    /// The pipeline's connection is lent for this poll.
     pub(crate) loan: Option<OpenLoan>,
     /// The statement whose digest is to count that the read has followed another.
     pub(crate) followed: Option<Rc<KnownStatement>>,

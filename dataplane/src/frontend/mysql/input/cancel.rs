@@ -2,7 +2,8 @@
 //!
 //! A [`Kill`] signals the session that it names. That session gets `Signal::KillQuery`, and calls
 //! [`cancel_statement`] if a server is running its statement. Any other wait of a request ends with
-//! [`LossCause::Stopped`] or with the signal itself.
+//! [`LossCause::Stopped`] or with the signal itself. The server gets its KILL on a
+//! [second connection](crate::frontend::mysql::side_connection).
 
 use quorumsql_errors::NodeError;
 
