@@ -12,32 +12,32 @@
 
 use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
 
-use super::deadline::Deadline;
+use super::input::deadline::Deadline;
 use super::{AttachedServer, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::worker::session::SessionEntry;
 
 /// The session's connection, in code that cannot be reached without one.
 #[inline]
 #[track_caller]
-pub(super) fn required<T>(server: Option<T>) -> T {
+pub(crate) fn required<T>(server: Option<T>) -> T {
     server.expect("the session holds a server connection")
 }
 
 /// The parts of a session that holds a connection.
-pub(super) struct Attached<'a> {
-    pub(super) server: &'a mut AttachedServer,
-    pub(super) state: &'a mut SessionState,
-    pub(super) core: &'a mut PgsqlCore,
-    pub(super) deadline: &'a mut Deadline,
-    pub(super) identity: &'a PgsqlIdentity,
-    pub(super) entry: &'a SessionEntry,
+pub(crate) struct Attached<'a> {
+    pub(crate) server: &'a mut AttachedServer,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) core: &'a mut PgsqlCore,
+    pub(crate) deadline: &'a mut Deadline,
+    pub(crate) identity: &'a PgsqlIdentity,
+    pub(crate) entry: &'a SessionEntry,
 }
 
 impl PgsqlSession {
     /// The session's parts, where its connection is [`required`].
     #[inline]
     #[track_caller]
-    pub(super) fn attached(&mut self) -> Attached<'_> {
+    pub(crate) fn attached(&mut self) -> Attached<'_> {
         Attached {
             server: required(self.server.as_deref_mut()),
             state: &mut self.state,
@@ -52,7 +52,7 @@ impl PgsqlSession {
 impl Attached<'_> {
     /// Queues the response to a client's message that has no effect on the session.
     #[inline]
-    pub(super) fn expect(&mut self, expects: Expects) {
+    pub(crate) fn expect(&mut self, expects: Expects) {
         self.server.conn.due.push(PendingResponse::new(expects));
     }
 }

@@ -11,57 +11,18 @@
 //! worker share.
 
 mod acquire;
-mod admission;
+mod answer;
 mod attached;
-mod batch;
-mod batch_route;
-mod begin;
-mod cache;
-mod check;
-mod connection;
-mod cutover;
-mod deadline;
-mod early;
-mod error;
-mod error_outcome;
-mod execute;
-mod failover;
-mod giving_way;
-mod inspect;
-mod local;
-mod log;
+mod failure;
+mod input;
 mod login;
-mod long;
-mod lost;
-mod mapping;
-mod messages;
-mod mirror;
-mod names;
-mod ping;
-mod pipelining;
+mod observe;
 mod plan;
-mod prepared;
-mod process_ids;
-mod proof;
-mod query;
-mod quoting;
-mod relay;
 mod request;
-mod retry;
-mod reuse;
 mod run;
 mod send;
-mod sequences;
-mod settle;
-mod sharing;
 mod tunnel;
-mod unnamed;
-mod unread;
-mod warnings;
-mod weak_commits;
-mod welcome;
 mod worker;
-mod writer_proof;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -73,42 +34,42 @@ use quorumsql_io::{Chunk, ChunkPool, Link, driver};
 use quorumsql_observe::logs::Statement;
 use quorumsql_observe::mirror::Capture;
 use quorumsql_policy::cache::TimeoutKind;
-use quorumsql_servers::backend::pgsql::ClientEncoding;
-use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::prepared::{Names, StatementText};
 use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::backend::pgsql::{ClientEncoding, Pgsql};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::{PinSet, PinTickets};
 use quorumsql_servers::pool::{BriefClaim, PooledConnection};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::Definition;
-use quorumsql_wire::sql::{Encoding, SessionChange};
+use quorumsql_wire::sql::{Definition, Encoding, SessionChange};
 
-pub(super) use self::login::await_startup;
-use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
+use self::acquire::check::Check;
+use self::acquire::pipelining::QueuedRequest;
+use self::acquire::sequences::Sequences;
+use self::acquire::unread::Unread;
+use self::failure::lost::LostTransaction;
+use self::failure::retry::Replay;
+use self::input::deadline::Deadline;
+use self::input::messages::{ClientInput, Passing};
+use self::observe::log::log_close;
+use self::plan::StartFlags;
+use self::plan::local::LocalBatch;
+use self::request::Request;
+use self::send::warnings::Hiding;
+use self::worker::PgsqlWorker;
 use crate::client_limits::Permit;
+use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::session::parts::{CommitWatch, DeferredBegin, Log, SessionCore, TransactionSlot};
 use crate::worker::WorkerContext;
 use crate::worker::announce::Delivery;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
-use check::Check;
-use deadline::Deadline;
-use local::LocalBatch;
-use log::log_close;
-use lost::LostTransaction;
-use messages::{ClientInput, Passing};
-use pipelining::QueuedRequest;
-use plan::StartFlags;
-use request::Request;
-use retry::Replay;
-use sequences::Sequences;
-use unread::Unread;
-use worker::PgsqlWorker;
+
+pub(super) use self::login::await_startup;
 
 /// The longest message other than a statement, its values or COPY data. The look-ahead in a batch
 /// covers twice this length.
@@ -135,12 +96,12 @@ async fn serve(pending: Box<PendingLogin>) {
     }
 }
 
-type PendingLogin = super::PendingLogin<PgsqlWorker>;
+pub(crate) type PendingLogin = super::PendingLogin<PgsqlWorker>;
 
-type PgsqlCore = SessionCore<Pgsql, Box<AttachedServer>>;
+pub(crate) type PgsqlCore = SessionCore<Pgsql, Box<AttachedServer>>;
 
 /// The session of a logged-in client.
-struct PgsqlSession {
+pub(crate) struct PgsqlSession {
     link: Link,
     entry: SessionGuard,
     core: PgsqlCore,
@@ -163,7 +124,7 @@ struct PgsqlSession {
 /// The state that a server would keep for the client. It follows the session from connection to
 /// connection.
 #[derive(Default)]
-struct SessionState {
+pub(crate) struct SessionState {
     /// The start-up parameters, with every later change.
     settings: Settings,
     /// The `application_name` that was last reported to the client.
@@ -179,7 +140,7 @@ struct SessionState {
 }
 
 /// The outcome of the client's login.
-struct PgsqlIdentity {
+pub(crate) struct PgsqlIdentity {
     worker: Rc<PgsqlWorker>,
     /// The client's start-up parameters.
     start: Settings,
@@ -200,7 +161,7 @@ struct PgsqlIdentity {
 
 /// How the session treats the client's next message.
 #[derive(Default)]
-enum Phase {
+pub(crate) enum Phase {
     /// The message is served as soon as the previous request is answered.
     #[default]
     Serving,
@@ -250,7 +211,7 @@ impl Phase {
 }
 
 /// The server connection that a session holds, with the session's state on it.
-struct AttachedServer {
+pub(crate) struct AttachedServer {
     conn: PooledConnection<Pgsql>,
     /// Bytes from the server that do not form a complete message yet.
     rest: Option<Chunk>,
@@ -274,7 +235,7 @@ struct AttachedServer {
     lacks_proof: bool,
     /// The server has a lower `client_min_messages` than the session.
     has_lowered_level: bool,
-    hiding: warnings::Hiding,
+    hiding: Hiding,
     /// The request has ended, and its ReadyForQuery waits for the answer to a confirmation.
     is_confirming: bool,
     pins: PinSet,
@@ -292,7 +253,7 @@ struct AttachedServer {
 
 /// The state of the request in flight. An error or ReadyForQuery resets the state to `Plain`.
 #[derive(Default)]
-enum Exchange {
+pub(crate) enum Exchange {
     /// Messages and answers are passed on.
     #[default]
     Plain,
@@ -318,7 +279,7 @@ enum Exchange {
 
 /// The cancellation of the request in flight.
 #[derive(Default)]
-struct Cancellation {
+pub(crate) struct Cancellation {
     /// The time limit that has expired; `None` if the cancel has another cause.
     timeout: Option<TimeoutKind>,
     /// Tells whether the commit waits for a standby. Stays empty if the request cannot commit.
@@ -327,7 +288,7 @@ struct Cancellation {
 
 /// The changes made by the open transaction, which its end undoes or makes permanent.
 #[derive(Default)]
-struct TransactionChanges {
+pub(crate) struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
     /// The transaction has used a savepoint or a procedure, so its end does not tell which settings
@@ -360,7 +321,7 @@ struct TransactionChanges {
 }
 
 /// A statement that is bound to a portal.
-struct Portal {
+pub(crate) struct Portal {
     name: Box<[u8]>,
     text: Rc<StatementText>,
     /// The statement's changes to the session, with the bound values.
@@ -377,7 +338,7 @@ struct Portal {
 
 /// How a session ends.
 #[derive(Debug)]
-enum End {
+pub(crate) enum End {
     /// The client gets no error: it has disconnected or sent Terminate.
     Quiet,
     /// The client gets this error.

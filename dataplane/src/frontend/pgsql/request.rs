@@ -18,16 +18,16 @@ use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts};
 
-use super::cache::CachedRequest;
-use super::retry::Terminated;
-use super::sharing::Verdict;
+use super::failure::retry::Terminated;
+use super::plan::cache::CachedRequest;
+use super::plan::sharing::Verdict;
 use super::{PgsqlIdentity, SessionState};
 use crate::session::parts::{Admission, Attempts, Cache, ProofWait, Route, Wait};
 use crate::worker::WorkerContext;
 
 /// The statements of a request that the server has been told to run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Executed {
+pub(crate) enum Executed {
     #[default]
     Nothing,
     OnlyBegin,
@@ -40,7 +40,7 @@ pub(super) enum Executed {
 impl Executed {
     /// These statements, followed by `next`.
     #[inline]
-    pub(super) fn then(self, next: Self) -> Self {
+    pub(crate) fn then(self, next: Self) -> Self {
         match self {
             Self::Nothing => next,
             Self::OnlyBegin => Self::FromBegin,
@@ -51,7 +51,7 @@ impl Executed {
 
 /// How far a request has come towards running a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Binds {
+pub(crate) enum Binds {
     /// The request is a batch without a Bind, so it only prepares statements.
     Absent,
     /// The request may run statements, and the server has no Bind of it.
@@ -63,7 +63,7 @@ pub(super) enum Binds {
 
 /// The place of a request in its transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Opening {
+pub(crate) enum Opening {
     /// The first statement is no BEGIN.
     #[default]
     Nothing,
@@ -78,7 +78,7 @@ pub(super) enum Opening {
 /// What the route lease takes a request to write. The plan knows only `Settings`; the fence step
 /// decides the rest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Writes {
+pub(crate) enum Writes {
     #[default]
     Nothing,
     /// The request only calls `set_config`. It is fenced as a write, but commits no data.
@@ -90,7 +90,7 @@ pub(super) enum Writes {
 impl Writes {
     /// The plan's value for a request of one text.
     #[inline]
-    pub(super) fn planned(facts: &StatementFacts) -> Self {
+    pub(crate) fn planned(facts: &StatementFacts) -> Self {
         let only_sets = facts.effects.contains(Effects::SET_CONFIG)
             && facts.statements == 1
             && !facts.writes
@@ -105,7 +105,7 @@ impl Writes {
 
 /// The present wait of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Waiting {
+pub(crate) enum Waiting {
     #[default]
     No,
     /// The wait began at this time, by [`micros`].
@@ -118,7 +118,7 @@ pub(super) enum Waiting {
 /// A step before the real execution, which the request must not take again. Only a read that is
 /// retried after a loss runs early, and such a read never pings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Prelude {
+pub(crate) enum Prelude {
     #[default]
     Nothing,
     /// The request has been sent early, and its answer was discarded.
@@ -129,83 +129,83 @@ pub(super) enum Prelude {
 
 /// The facts about a request's statements, and the request's state in each session part.
 #[derive(Default)]
-pub(super) struct Request {
+pub(crate) struct Request {
     /// The configuration under which the latest statement was planned. `None` while no answer is
     /// due, so that an idle session keeps no old configuration alive.
-    pub(super) config: Option<Rc<Snapshot>>,
-    pub(super) route: Route,
-    pub(super) attempts: Attempts,
-    pub(super) proof: ProofWait,
+    pub(crate) config: Option<Rc<Snapshot>>,
+    pub(crate) route: Route,
+    pub(crate) attempts: Attempts,
+    pub(crate) proof: ProofWait,
     /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
-    pub(super) admission: Admission,
-    pub(super) cache: Cache<CachedRequest>,
+    pub(crate) admission: Admission,
+    pub(crate) cache: Cache<CachedRequest>,
     /// The mirror copy that the rules ask for, for the latest statement.
-    pub(super) mirror: Option<Rc<MirrorPlan>>,
+    pub(crate) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the latest statement's rules.
-    pub(super) multiplex: Option<Multiplex>,
+    pub(crate) multiplex: Option<Multiplex>,
     /// The executions from which the first statement reuses its plan; `None` if it must not.
-    pub(super) plan_reuse: Option<NonZeroU32>,
+    pub(crate) plan_reuse: Option<NonZeroU32>,
     /// The client may ask for a last sequence value next, so the connection waits a moment for that.
-    pub(super) awaits_question: bool,
+    pub(crate) awaits_question: bool,
     /// Set as long as nothing keeps the request out of a pipeline.
-    pub(super) read: Option<PlainRead>,
+    pub(crate) read: Option<PlainRead>,
 
     /// The class and effects of all statements together.
-    pub(super) class: StatementClass,
-    pub(super) effects: Effects,
+    pub(crate) class: StatementClass,
+    pub(crate) effects: Effects,
     /// No statement changes data by its kind, although `class` may say so: the classes differ, or the
     /// request only calls `set_config`.
-    pub(super) is_harmless: bool,
+    pub(crate) is_harmless: bool,
     /// An earlier request of the transaction may have changed data.
-    pub(super) follows_change: bool,
+    pub(crate) follows_change: bool,
     /// The digest of the first statement.
-    pub(super) digest: u64,
+    pub(crate) digest: u64,
     /// The scan of a Query's text.
-    pub(super) text: Option<Rc<KnownStatement>>,
+    pub(crate) text: Option<Rc<KnownStatement>>,
     /// The text that the server gets in place of the client's Query.
-    pub(super) rewritten: Option<Rc<Vec<u8>>>,
+    pub(crate) rewritten: Option<Rc<Vec<u8>>>,
     /// The texts that call functions or change settings.
-    pub(super) texts: Vec<Rc<KnownStatement>>,
-    pub(super) opening: Opening,
+    pub(crate) texts: Vec<Rc<KnownStatement>>,
+    pub(crate) opening: Opening,
     /// What the server has been told to run. Unlike `opening`, this ignores a BEGIN that a batch
     /// only prepares.
-    pub(super) executed: Executed,
+    pub(crate) executed: Executed,
     /// A statement ends a transaction.
-    pub(super) ends: bool,
+    pub(crate) ends: bool,
     /// Later requests depend on this one, so the session must end if the proxy fails it.
-    pub(super) sets_context: bool,
-    pub(super) writes: Writes,
+    pub(crate) sets_context: bool,
+    pub(crate) writes: Writes,
 
     /// The batch's statement whose rules were evaluated last.
-    pub(super) evaluated: Option<Rc<StatementText>>,
+    pub(crate) evaluated: Option<Rc<StatementText>>,
     /// The time limit of the last Execute, until the next statement is sent.
-    pub(super) last_limit: Option<Duration>,
+    pub(crate) last_limit: Option<Duration>,
     /// `DISCARD SEQUENCES` has been sent within the batch.
-    pub(super) has_discarded_sequences: bool,
-    pub(super) binds: Binds,
+    pub(crate) has_discarded_sequences: bool,
+    pub(crate) binds: Binds,
 
-    pub(super) waiting: Waiting,
+    pub(crate) waiting: Waiting,
     /// The microseconds of the request's past waits, which count for its first statement.
-    pub(super) waited: u64,
+    pub(crate) waited: u64,
     /// A drain has let the request begin its transaction.
-    pub(super) has_passed: bool,
+    pub(crate) has_passed: bool,
 
     /// The judge step's result.
-    pub(super) verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// The wait that the next dialogue performs, unless the request waits for a connection.
-    pub(super) wait: Option<Wait>,
+    pub(crate) wait: Option<Wait>,
     /// The failure after which the request may run again.
-    pub(super) retry_after: Option<Failure>,
-    pub(super) prelude: Prelude,
+    pub(crate) retry_after: Option<Failure>,
+    pub(crate) prelude: Prelude,
     /// Set if the server has terminated the request. The request is repeated only if the cause was
     /// a shutdown.
-    pub(super) terminated: Option<Box<Terminated>>,
+    pub(crate) terminated: Option<Box<Terminated>>,
 }
 
 impl Request {
     /// Adopts the plan of the first statement. The caller must set `binds` first.
     #[inline]
-    pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
+    pub(crate) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
         self.plan_reuse = run.plan_reuse(variables);
         self.read = run.plain_read(facts, variables);
         self.route = Route::planned(run);
@@ -220,12 +220,12 @@ impl Request {
 
     /// Whether the request runs no statement.
     #[inline]
-    pub(super) fn only_prepares(&self) -> bool {
+    pub(crate) fn only_prepares(&self) -> bool {
         self.binds == Binds::Absent
     }
 
     /// Whether `text` is the statement whose rules were evaluated last.
-    pub(super) fn has_evaluated(&self, text: &Rc<StatementText>) -> bool {
+    pub(crate) fn has_evaluated(&self, text: &Rc<StatementText>) -> bool {
         self.evaluated
             .as_ref()
             .is_some_and(|last| Rc::ptr_eq(last, text))
@@ -233,44 +233,44 @@ impl Request {
 
     /// Whether the first statement begins a transaction.
     #[inline]
-    pub(super) fn begins(&self) -> bool {
+    pub(crate) fn begins(&self) -> bool {
         matches!(self.opening, Opening::Begin | Opening::EmptyTransaction)
     }
 
     /// Whether the request needs the route lease.
     #[inline]
-    pub(super) fn is_write(&self) -> bool {
+    pub(crate) fn is_write(&self) -> bool {
         self.writes != Writes::Nothing
     }
 
     /// Adds the class and the effects of another text.
     #[inline]
-    pub(super) fn join(&mut self, facts: &StatementFacts) {
+    pub(crate) fn join(&mut self, facts: &StatementFacts) {
         self.is_harmless = self.has_harmless_class() && facts.changes_no_data();
         self.class = self.class.join(facts.class);
         self.effects |= facts.effects;
         self.ends |= facts.ends;
     }
 
-    pub(super) fn has_harmless_class(&self) -> bool {
+    pub(crate) fn has_harmless_class(&self) -> bool {
         self.is_harmless || self.class.changes_no_data()
     }
 
     /// Whether the request, or its transaction so far, may change data.
     #[inline]
-    pub(super) fn may_change_data(&self) -> bool {
+    pub(crate) fn may_change_data(&self) -> bool {
         self.follows_change || !self.has_harmless_class() || self.effects.intersects(UNSEEN_WRITES)
     }
 
     /// Adds the wait that ends now to `waited`.
-    pub(super) fn end_wait(&mut self) {
+    pub(crate) fn end_wait(&mut self) {
         if let Waiting::Since(began) = std::mem::take(&mut self.waiting) {
             self.waited += micros().saturating_sub(began);
         }
     }
 
     /// Treats the request as a write, whatever its text says, because a reader has refused it.
-    pub(super) fn assume_write(&mut self) {
+    pub(crate) fn assume_write(&mut self) {
         (self.class, self.retry_after) = (StatementClass::Other, None);
         self.is_harmless = false;
         self.cache.leave();
@@ -278,7 +278,7 @@ impl Request {
 
     /// Treats the request's reads as writes, because they may write through a view or the like.
     #[cold]
-    pub(super) fn assume_implicit_write(&mut self) {
+    pub(crate) fn assume_implicit_write(&mut self) {
         self.effects |= Effects::WRITES_IMPLICITLY;
         self.writes = Writes::Data;
         self.retry_after = self.retry_after.filter(|_| self.only_prepares());
@@ -286,19 +286,19 @@ impl Request {
     }
 
     /// Whether the request has a read that may write through a view or the like.
-    pub(super) fn writes_implicitly(&self) -> bool {
+    pub(crate) fn writes_implicitly(&self) -> bool {
         self.effects.contains(Effects::WRITES_IMPLICITLY)
     }
 
     /// Whether the rules allow a retry on another connection after `failure`.
-    pub(super) fn has_retry(&self, failure: Failure) -> bool {
+    pub(crate) fn has_retry(&self, failure: Failure) -> bool {
         let config = self.config.as_ref();
         config.is_some_and(|config| self.attempts.has_retry(&config.pgsql.variables, failure))
     }
 
     /// Keeps a statement's text for the judge step.
     #[inline]
-    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+    pub(crate) fn note_text(&mut self, text: &Rc<KnownStatement>) {
         self.verdict.note_text(text);
         if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
             self.texts.push(Rc::clone(text));
@@ -306,7 +306,7 @@ impl Request {
     }
 
     /// Sends a SET that pins nothing to stand-in readers, so that it does not wait for a writer.
-    pub(super) fn place_set(
+    pub(crate) fn place_set(
         &mut self,
         ctx: &WorkerContext,
         state: &SessionState,

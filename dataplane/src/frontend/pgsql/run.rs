@@ -13,16 +13,16 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::sql::Suspect;
 
-use super::admission::workload_error;
-use super::messages::MessageStep;
-use super::relay::Relay;
+use super::answer::relay::Relay;
+use super::input::messages::MessageStep;
+use super::plan::admission::workload_error;
 use super::request::{Request, Waiting};
 use super::{End, PgsqlSession, Phase};
 use crate::session::parts::Wait;
 use crate::worker::session::{Interruption, Signal};
 
 /// The input that advances a request.
-pub(super) enum Progress<'a> {
+pub(crate) enum Progress<'a> {
     /// The client's next message begins a request, or resumes it after a wait.
     Request(&'a Rc<Snapshot>, Header, Source<'a>),
     /// The server has sent more of its answer.
@@ -31,7 +31,7 @@ pub(super) enum Progress<'a> {
 
 /// The message that begins a request.
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
+pub(crate) enum Source<'a> {
     /// A Query with this text.
     Query(&'a [u8]),
     /// The first message of a batch, with all input that follows it.
@@ -42,7 +42,7 @@ pub(super) enum Source<'a> {
 
 impl<'a> Source<'a> {
     /// The text of a Query, or the input from a batch's first message on.
-    pub(super) fn bytes(self) -> &'a [u8] {
+    pub(crate) fn bytes(self) -> &'a [u8] {
         match self {
             Self::Query(bytes) | Self::Batch(bytes) => bytes,
             Self::FunctionCall(_) => &[],
@@ -54,7 +54,7 @@ impl PgsqlSession {
     /// Takes a request as far as it can go without a wait. Each step either continues, or breaks
     /// with the [`MessageStep`] for the client's next message. After a wait the request starts
     /// again from the top, and passes through the steps that it has completed.
-    pub(super) fn run(&mut self, progress: Progress<'_>) -> ControlFlow<MessageStep> {
+    pub(crate) fn run(&mut self, progress: Progress<'_>) -> ControlFlow<MessageStep> {
         match progress {
             Progress::Request(config, header, source) => {
                 let mut request = match self.phase.take_waiting() {
@@ -129,7 +129,7 @@ impl PgsqlSession {
 
     /// Waits for the first thing that the waiting request lacks. The request then enters
     /// [`Self::run`] again, unless it has failed.
-    pub(super) async fn await_request(&mut self) -> Result<(), End> {
+    pub(crate) async fn await_request(&mut self) -> Result<(), End> {
         if let Phase::Waiting(request) = &mut self.phase {
             if let Some(terminated) = request.terminated.take() {
                 if let Some(error) = Box::pin(terminated.error_if_killed(&self.core)).await {
@@ -177,26 +177,26 @@ impl PgsqlSession {
 
 impl Phase {
     /// Keeps `request` while its message waits for `step`.
-    pub(super) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
+    pub(crate) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
         self.keep(request);
         step
     }
 
     /// Keeps `request` until its message is handled again.
-    pub(super) fn keep(&mut self, mut request: Request) {
+    pub(crate) fn keep(&mut self, mut request: Request) {
         request.waiting = Waiting::Since(micros());
         *self = Self::Waiting(Box::new(request));
     }
 
     /// Keeps `request` while a drain or a cutover holds it.
-    pub(super) fn hold(&mut self, mut request: Request) -> MessageStep {
+    pub(crate) fn hold(&mut self, mut request: Request) -> MessageStep {
         request.waiting = Waiting::Held;
         *self = Self::Waiting(Box::new(request));
         MessageStep::Hold
     }
 
     /// Keeps `request` until a dialogue has performed `wait`.
-    pub(super) fn wait_for(&mut self, mut request: Request, wait: Wait) -> MessageStep {
+    pub(crate) fn wait_for(&mut self, mut request: Request, wait: Wait) -> MessageStep {
         request.wait = Some(wait);
         self.wait(request, MessageStep::Dialogue)
     }

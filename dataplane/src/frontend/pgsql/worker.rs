@@ -15,8 +15,8 @@ use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
 use super::SessionState;
-use super::mirror::PgsqlCopy;
-use super::names::NamesInUse;
+use super::observe::mirror::PgsqlCopy;
+use super::plan::names::NamesInUse;
 use crate::logins::{Account, Secret};
 use crate::session::parts::Mirror;
 use crate::session::parts::last_id::Writes;
@@ -35,35 +35,35 @@ type WelcomeKey = (HostgroupId, String, String, Settings);
 
 /// The ParameterStatus messages that a server has sent.
 #[derive(Clone)]
-pub(super) struct Welcome {
+pub(crate) struct Welcome {
     /// The configuration's index, and how often the defaults of new sessions had changed. An
     /// outdated welcome is used only while no server can be asked.
-    pub(super) version: (u64, u64),
-    pub(super) messages: Rc<[u8]>,
+    pub(crate) version: (u64, u64),
+    pub(crate) messages: Rc<[u8]>,
 }
 
 /// Caches of one worker.
 #[derive(Default)]
-pub(in crate::frontend) struct PgsqlWorker {
+pub(crate) struct PgsqlWorker {
     /// The secrets derived from stored passwords.
     secrets: RefCell<HashMap<StoredAccount, Arc<Secrets>>>,
-    pub(super) welcomes: RefCell<HashMap<WelcomeKey, Welcome>>,
+    pub(crate) welcomes: RefCell<HashMap<WelcomeKey, Welcome>>,
     /// The interned settings of the worker's sessions.
-    pub(super) parameters: RefCell<Interner<Parameters>>,
+    pub(crate) parameters: RefCell<Interner<Parameters>>,
     /// Statements that clients of this worker share.
-    pub(super) registry: RefCell<Registry>,
+    pub(crate) registry: RefCell<Registry>,
     /// How often the worker sees each read.
-    pub(super) frequencies: RefCell<Frequencies>,
-    pub(super) plan_budget: RefCell<Budget>,
-    pub(super) writes: RefCell<Writes>,
-    pub(super) names: NamesInUse,
-    pub(super) mirror: Mirror<PgsqlCopy>,
+    pub(crate) frequencies: RefCell<Frequencies>,
+    pub(crate) plan_budget: RefCell<Budget>,
+    pub(crate) writes: RefCell<Writes>,
+    pub(crate) names: NamesInUse,
+    pub(crate) mirror: Mirror<PgsqlCopy>,
 }
 
 impl PgsqlWorker {
     /// The secrets of an account. They are cached for existing users, so each stored password is
     /// processed once.
-    pub(super) fn secrets(&self, account: &Account, secret: &Secret) -> Arc<Secrets> {
+    pub(crate) fn secrets(&self, account: &Account, secret: &Secret) -> Arc<Secrets> {
         let User {
             name,
             password,
@@ -92,7 +92,7 @@ impl PgsqlWorker {
     }
 
     /// Keeps a welcome.
-    pub(super) fn keep_welcome(&self, key: WelcomeKey, welcome: Welcome) {
+    pub(crate) fn keep_welcome(&self, key: WelcomeKey, welcome: Welcome) {
         let mut welcomes = self.welcomes.borrow_mut();
         if welcomes.len() >= WELCOME_LIMIT {
             welcomes.clear();
@@ -102,13 +102,13 @@ impl PgsqlWorker {
 }
 
 /// The variables of PostgreSQL under the present configuration.
-pub(super) fn variables(ctx: &WorkerContext) -> Arc<quorumsql_config::Variables> {
+pub(crate) fn variables(ctx: &WorkerContext) -> Arc<quorumsql_config::Variables> {
     Arc::clone(&ctx.config().side(Protocol::Pgsql).variables)
 }
 
 impl SessionState {
     /// Takes the state off its worker. The returned function attaches it to another worker.
-    pub(super) fn detach(self) -> impl FnOnce(&WorkerContext, &PgsqlWorker) -> Self + Send {
+    pub(crate) fn detach(self) -> impl FnOnce(&WorkerContext, &PgsqlWorker) -> Self + Send {
         let Self {
             settings,
             told_name,

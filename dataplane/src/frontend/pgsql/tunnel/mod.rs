@@ -32,7 +32,7 @@ use stream::PgsqlStream;
 
 /// Why a client gets a tunnel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TunnelKind {
+pub(crate) enum TunnelKind {
     FastForward,
     Physical,
     Logical,

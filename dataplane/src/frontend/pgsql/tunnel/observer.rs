@@ -17,7 +17,7 @@ use quorumsql_wire::pgsql::startup::NAME_LENGTH;
 use quorumsql_wire::sql::{Encoding, SessionChange};
 
 use super::dialogue::Sent;
-use crate::frontend::pgsql::quoting::escaped_quote;
+use crate::frontend::pgsql::plan::quoting::escaped_quote;
 use crate::worker::WorkerContext;
 
 /// The most prepared statements, and the most portals, that are remembered. At the limit, all are

@@ -1,7 +1,6 @@
 //! The PostgreSQL side of a tunnel.
 
 use std::pin::Pin;
-
 use std::task::Context;
 
 use quorumsql_config::Protocol;
@@ -15,11 +14,10 @@ use super::TunnelKind;
 use super::dialogue::Dialogue;
 use super::observer::Observer;
 use crate::frontend::pgsql::PgsqlCore;
-use crate::frontend::pgsql::failover::ends_ack_wait;
+use crate::frontend::pgsql::failure::failover::ends_ack_wait;
 use crate::frontend::tunnel::ending::{Activity, Ending};
 use crate::frontend::tunnel::{FAST_FORWARD, Listening, Passed, Stream};
 use crate::session::parts::{CommitWatch, UNACKNOWLEDGED, doubt};
-
 use crate::worker::session::SessionGuard;
 
 pub(super) struct PgsqlStream<'a> {

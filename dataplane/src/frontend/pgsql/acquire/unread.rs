@@ -1,0 +1,223 @@
+//! Settings whose values only the server knows. They are read when the transaction is over, and
+//! follow the session from then on like any other.
+//!
+//! That is so where a text does not show the value (`SET TIME ZONE INTERVAL …`, an expression in
+//! `set_config`), where stored code may have set it, where a savepoint or a procedure may have undone the change, and where the server
+//! reports a change that no statement has asked for.
+
+use std::collections::BTreeMap;
+
+use quorumsql_errors::ServerErrorKind;
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
+use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
+use quorumsql_servers::pins::Pin;
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
+use quorumsql_wire::sql::{SessionChange, StatementClass};
+
+use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlIdentity, SessionState};
+
+/// The most settings that are read at once.
+pub(crate) const LIMIT: usize = 512;
+
+/// The settings that must be read from a connection.
+#[derive(Default)]
+pub(crate) struct Unread {
+    /// The names of the changed settings, in lower case.
+    pub(crate) names: Vec<String>,
+    /// The parameters that the server has reported unexpectedly, in its spelling, with their
+    /// previous values.
+    surprises: BTreeMap<String, Option<String>>,
+    /// Some of the changes may have been committed, although a transaction is open.
+    may_be_committed: bool,
+}
+
+impl AttachedServer {
+    /// Notes that the value of `name` must be read from the server. An empty name means all
+    /// `settings`.
+    pub(crate) fn doubt(&mut self, name: &str, settings: &Settings) {
+        let all = settings
+            .names()
+            .chain([APPLICATION_NAME])
+            .filter(|_| name.is_empty());
+        for name in all.chain([name]).filter(|name| !name.is_empty()) {
+            if self.unread.names.len() >= LIMIT {
+                return self.pins.add(Pin::Set);
+            }
+            if !self.unread.names.iter().any(|known| known == name) {
+                self.unread.names.push(name.into());
+            }
+            self.pins.add(Pin::Unread);
+        }
+    }
+
+    /// Notes that the open transaction's past and future settings may be undone or committed
+    /// unnoticed.
+    pub(crate) fn doubt_transaction(&mut self, settings: &Settings) {
+        self.transaction.is_opaque = true;
+        for name in std::mem::take(&mut self.transaction.changed) {
+            self.doubt(&name, settings);
+        }
+    }
+
+    /// Notes that the server has reported a new value of `name`, which no statement has set.
+    pub(crate) fn note_surprise(&mut self, name: &[u8], before: Option<String>) {
+        if self.unread.surprises.len() < LIMIT {
+            let name = String::from_utf8_lossy(name).into_owned();
+            self.unread.surprises.entry(name).or_insert(before);
+            self.pins.add(Pin::Unread);
+        }
+    }
+
+    /// The query for the unread settings, if any are left. It returns a row for each, with the
+    /// value that the session has set, or NULL, and whether the session may not set that value itself.
+    pub(crate) fn question_of_settings(&mut self) -> Option<String> {
+        let Unread {
+            names, surprises, ..
+        } = &mut self.unread;
+        // A value that a function has set for its transaction has been restored.
+        surprises.retain(|name, before| self.conn.state.reported(name) != before.as_deref());
+        surprises.retain(|name, _| !names.contains(&name.to_ascii_lowercase()));
+        let is_plain = |name: &String| {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte))
+        };
+        let surprising = surprises.keys().map(|name| name.to_ascii_lowercase());
+        let all = names.iter().cloned().chain(surprising);
+        let (plain, others): (Vec<_>, Vec<_>) = all.partition(is_plain);
+        self.pins.add_if(Pin::Set, !others.is_empty());
+        if plain.is_empty() {
+            self.end_reading();
+            return None;
+        }
+        let seen = &self.conn.state.names;
+        let rows = plain
+            .iter()
+            .map(|name| question_of(name, seen.has(name) || name == "role"));
+        Some(rows.collect::<Vec<_>>().join(" UNION ALL "))
+    }
+
+    /// Notes whether the request that has just ended, or was lost, may have committed unread
+    /// settings.
+    pub(crate) fn note_commits_of_unread(&mut self) {
+        let may_commit = self.request.ends
+            || matches!(
+                self.request.class,
+                StatementClass::Call | StatementClass::Other
+            );
+        self.unread.may_be_committed |= may_commit && self.pins.has(Pin::Unread);
+    }
+
+    /// Forgets the unread settings of a lost connection if only its open transaction has set them.
+    pub(crate) fn lose_unread(&mut self) {
+        self.note_commits_of_unread();
+        if self.conn.status != TransactionStatus::Idle && !self.unread.may_be_committed {
+            self.end_reading();
+        }
+    }
+
+    pub(crate) fn end_reading(&mut self) {
+        // The connection may have a name that nobody knows of, and that no reset removes.
+        let is_unseen = |name: &String| name.contains('.') && !self.conn.state.names.has(name);
+        self.conn.tainted |= self.unread.names.iter().any(is_unseen);
+        self.unread = Unread::default();
+        self.pins.remove(Pin::Unread);
+    }
+
+    /// Handles a row of the query for settings. A value that cannot be read pins the session.
+    #[cold]
+    pub(crate) fn on_setting_row(
+        &mut self,
+        core: &mut PgsqlCore,
+        state: &mut SessionState,
+        identity: &PgsqlIdentity,
+        body: &[u8],
+    ) {
+        let row = backend::decode_data_row(body).unwrap_or_default();
+        let [Some(name), value, is_restricted] = row[..] else {
+            return self.pins.add(Pin::Set);
+        };
+        let (Ok(name), Ok(value)) = (str::from_utf8(name), value.map(str::from_utf8).transpose())
+        else {
+            return self.pins.add(Pin::Set);
+        };
+        let start = &identity.start;
+        let Some(at) = self.unread.names.iter().position(|known| known == name) else {
+            if value.is_some() || state.settings.get(name) != start.get(name) {
+                // Stored code has set this parameter, and may have left other state.
+                self.pins.add(Pin::Routine);
+            } else {
+                // The server has reloaded its configuration. New clients are told the new value.
+                self.conn.tainted = true;
+                core.ctx.dialer.renew_connections();
+            }
+            return;
+        };
+        self.unread.names.swap_remove(at);
+
+        let change = match value {
+            // A SECURITY DEFINER function has set it, and no other connection would take the value.
+            Some(_) if is_restricted == Some(b"t") => SessionChange::Unfollowed,
+            Some(value) => {
+                state.made_names.add(name);
+                state.made_names.remove(UNKNOWN_NAMES);
+                core.account.login.names.add(name);
+                self.conn.state.names.add(name);
+                (identity.worker.names).note(&core.account.key, &self.conn.state.names);
+                SessionChange::set(name.into(), value.into())
+            }
+            None => SessionChange::Reset(name.into()),
+        };
+        self.follow(state, identity, &change);
+    }
+}
+
+/// The row for one setting. The list of all settings costs the server ten times as much as a value, so
+/// it is read only for a setting that exists, and is not known to be the session's `own`.
+fn question_of(name: &str, is_own: bool) -> String {
+    const IS: &str = "OPERATOR(pg_catalog.=)";
+    let value = format!("pg_catalog.current_setting('{name}', true)");
+    if is_own {
+        return format!("SELECT '{name}', {value}, false");
+    }
+    let is_allowed =
+        format!("context {IS} 'user' OR pg_catalog.current_setting('is_superuser') {IS} 'on'");
+    format!(
+        "SELECT '{name}', CASE WHEN pg_catalog.bool_and(source {IS} 'session' \
+         AND ({is_allowed} OR NOT setting {IS} reset_val)) IS NOT FALSE THEN {value} END, \
+         NOT pg_catalog.bool_and({is_allowed}) FROM pg_catalog.pg_show_all_settings() \
+         WHERE {value} IS NOT NULL AND pg_catalog.lower(name) {IS} '{name}'"
+    )
+}
+
+impl SessionState {
+    /// Handles a connection's refusal of the session's settings. If a custom setting is the cause,
+    /// the session forgets it and returns `true`, like a server that loads the setting's extension
+    /// after the SET. A warning for the client is appended to `out`.
+    #[cold]
+    pub(crate) fn drop_refused_setting(
+        &mut self,
+        identity: &PgsqlIdentity,
+        out: &mut Vec<u8>,
+        fields: &ErrorFields,
+    ) -> bool {
+        let is_named =
+            |name: &&str| name.contains('.') && fields.message.contains(&format!("\"{name}\""));
+        let Some(name) = self.made_names.iter().find(is_named).map(str::to_owned) else {
+            return false;
+        };
+        if self.settings.get(&name) == identity.start.get(&name) {
+            self.made_names.remove(&name);
+            return true;
+        }
+        // The setting may protect something, as one that only a superuser may set does. No
+        // statement runs without it.
+        if fields.kind() != ServerErrorKind::InvalidSetting {
+            return false;
+        }
+        ErrorFields::with_code(Severity::Warning, &fields.code, &*fields.message).encode(out);
+        self.settings
+            .apply(&SessionChange::Reset(name), &identity.start)
+            .is_ok()
+    }
+}

@@ -1,0 +1,290 @@
+//! The effects of a server's ErrorResponse. [`ServerError::outcome`] chooses among them.
+
+use std::error::Error;
+
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
+use quorumsql_servers::backend::pgsql::ends_connection;
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
+use quorumsql_servers::backend::pgsql::pending::{
+    Audience, Expects, OnSuccess, PendingResponse, Unexpected,
+};
+use quorumsql_servers::backend::pgsql::prepared::renamed;
+use quorumsql_servers::pins::Pin;
+use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::sql::SessionChange;
+
+use super::error_outcome::{ErrorOutcome, ServerError};
+use super::retry::{Refusal, RunOnWriter};
+use crate::frontend::pgsql::answer::relay::Replacement;
+use crate::frontend::pgsql::attached::required;
+use crate::frontend::pgsql::observe::log::{count, log_failure};
+use crate::frontend::pgsql::plan::cache::timeout_error;
+use crate::frontend::pgsql::plan::names::made_before_error;
+use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
+use crate::session::parts::DeferredBegin;
+
+/// The server has refused a write, which is to be repeated on the next writer.
+#[derive(Debug, thiserror::Error)]
+#[error("the server is read-only")]
+pub(crate) struct ReadOnly;
+
+impl PgsqlSession {
+    /// Handles an ErrorResponse, of which `raw` has arrived.
+    #[cold]
+    pub(crate) fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
+        let fields = ErrorFields::decode(body)?;
+        let server = required(self.server.as_deref());
+        self.log()
+            .note_error(server.conn.row(), &fields.code, &fields.message);
+        let refusal = server.refusal(&fields, body);
+        let error = self.error_facts(server, &fields, refusal);
+        if let Some(refusal) = refusal {
+            self.on_refusal(refusal);
+        }
+        // A request that moves to the writer before it is sent has dropped its connection.
+        let Some(server) = &mut self.server else {
+            return Ok(Some(Vec::new()));
+        };
+        let outcome = error.outcome();
+        if error.rejection.is_some()
+            && !matches!(outcome, ErrorOutcome::Lost | ErrorOutcome::RunOnWriter)
+        {
+            server.conn.suspect();
+        }
+        match outcome {
+            ErrorOutcome::Lost => {
+                server.note_fatal(&fields);
+                Err(fields.message.into())
+            }
+            ErrorOutcome::RunOnWriter => Err(RunOnWriter.into()),
+            ErrorOutcome::GiveUp => {
+                server.conn.note_read_only();
+                Err("the writer has become a standby".into())
+            }
+            ErrorOutcome::FailCommand => {
+                let failed = server.take_failed(&fields)?;
+                self.on_refused_command(failed.on_success, fields)?;
+                Ok(Some(Vec::new()))
+            }
+            ErrorOutcome::RunAgain => {
+                server.take_failed(&fields)?;
+                Err(ReadOnly.into())
+            }
+            ErrorOutcome::Relay => {
+                let failed = server.take_failed(&fields)?;
+                let replacement = server.error_for_client(&self.state, &failed, &fields, raw);
+                self.record_error(&failed, &fields, body, error);
+                self.settle_error(failed, &fields);
+                Ok(replacement)
+            }
+        }
+    }
+
+    fn error_facts(
+        &self,
+        server: &AttachedServer,
+        fields: &ErrorFields,
+        refusal: Option<Refusal>,
+    ) -> ServerError {
+        // A writer that refuses a write may have been demoted, unless the session or its account
+        // has asked for read-only transactions.
+        let wants_read_only = match self.state.settings.get("default_transaction_read_only") {
+            Some(value) => value != "off",
+            None => server.conn.state.is_read_only_account,
+        };
+        let is_rejected = fields.kind() == ServerErrorKind::ReadOnlyTransaction
+            && self.config().pgsql.is_writer(server.conn.hostgroup())
+            && !wants_read_only;
+        let head = server.conn.due.head();
+        ServerError {
+            is_fatal: ends_connection(fields.severity),
+            may_run_on_writer: refusal.is_some_and(|refusal| self.may_run_on_writer(refusal)),
+            rejection: is_rejected.then(|| server.rejection().outcome()),
+            is_internal: head.is_some_and(|head| head.expects == Expects::OwnCommands),
+        }
+    }
+
+    /// Logs and counts an error that the client gets.
+    fn record_error(
+        &self,
+        failed: &PendingResponse,
+        fields: &ErrorFields,
+        body: &[u8],
+        error: ServerError,
+    ) {
+        let server = required(self.server.as_deref());
+        self.entry
+            .log
+            .with(|trace| log_failure(trace, server.conn.row(), failed, fields));
+        let log = self.log();
+        let sender = server.sender_of(fields, body, error.rejection.is_some());
+        // The session's own refusal was counted when it was made.
+        if !matches!(failed.audience, Audience::ClientRefused(_)) {
+            log.note_client_error(sender, &fields.code, &fields.message);
+        }
+        if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
+            log.count_failure(
+                timer.workload,
+                server.conn.hostgroup(),
+                sender,
+                &fields.code,
+            );
+        }
+    }
+
+    /// Updates the session and its connection after an error that the client gets.
+    fn settle_error(&mut self, failed: PendingResponse, fields: &ErrorFields) {
+        let config = self.config();
+        let server = required(self.server.as_deref_mut());
+        let is_in_batch = !matches!(failed.expects, Expects::Query | Expects::Sync);
+        if is_in_batch && !server.conn.due.has_client_sync() {
+            self.phase = Phase::SkipToSync;
+        }
+        server.request.cache.on_error(fields);
+        server.check.may_have_ended = true;
+        // After an internal error, the connection's cached plans may refer to objects that no
+        // longer exist.
+        server.conn.tainted |= fields.sqlstate_class() == SqlstateClass::Internal;
+        server.keep_partial_effects(&mut self.core, &mut self.state, failed.on_success);
+        server.fail_exchange(&mut self.phase);
+        if let Some(timer) = &failed.timer {
+            count(self.log(), self.server.as_deref(), &config, timer);
+        }
+        let server = required(self.server.as_deref_mut());
+        if let Some(capture) = failed.mirrored {
+            let worker = &self.identity.worker;
+            server.end_mirror(&self.core, &self.state, worker, &config, *capture);
+        }
+        server.undo_settings(&mut self.state);
+    }
+
+    /// Handles an error in answer to the proxy's internal commands.
+    fn on_refused_command(
+        &mut self,
+        command: OnSuccess,
+        fields: ErrorFields,
+    ) -> Result<(), Box<dyn Error>> {
+        let is_meant_to_fail = self.begin.as_deref().is_some_and(DeferredBegin::has_failed)
+            && fields.kind() == ServerErrorKind::UnknownStatement;
+        let server = required(self.server.as_deref_mut());
+        match command {
+            // The previous client's settings may be the cause, so take another connection.
+            OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
+            // The request that needed the settings was cancelled meanwhile.
+            OnSuccess::Align(_) if self.phase.waiting().is_none() => {}
+            OnSuccess::Align(_) => {
+                let mut warning = Vec::new();
+                let is_dropped =
+                    self.state
+                        .drop_refused_setting(&self.identity, &mut warning, &fields);
+                if !warning.is_empty() {
+                    self.write_to_client(&warning);
+                }
+                if !is_dropped {
+                    self.fail(
+                        &fields.detail("while setting the session's parameters on its connection"),
+                    );
+                }
+            }
+            OnSuccess::ReadSettings => {
+                server.end_reading();
+                server.pins.add(Pin::Set);
+            }
+            OnSuccess::Begin if is_meant_to_fail => self.begin = None,
+            OnSuccess::Begin if self.phase.waiting().is_some() => self.fail(&fields),
+            OnSuccess::Check(_) => self.on_failed_check(&fields),
+            // The messages sent after the failed command must not run without it.
+            _ => {
+                return Err(format!(
+                    "the connection cannot be prepared for the statement: {}",
+                    fields.message
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl AttachedServer {
+    /// Why a reader would give this error where the writer answers.
+    fn refusal(&self, fields: &ErrorFields, body: &[u8]) -> Option<Refusal> {
+        if self.is_checking() || ends_connection(fields.severity) {
+            return None;
+        }
+        // Servers before PostgreSQL 14 do not report `in_hot_standby`.
+        let is_standby = self.conn.state.reported("in_hot_standby") != Some("off");
+        Refusal::of(fields.kind(), body, is_standby)
+    }
+
+    /// Ends the response that the error answers, and returns that response.
+    fn take_failed(&mut self, fields: &ErrorFields) -> Result<PendingResponse, Unexpected> {
+        self.end_write(fields.kind() == ServerErrorKind::DiskFull);
+        self.conn.due.fail().ok_or(Unexpected(tag::ERROR))
+    }
+
+    /// The bytes that the client gets in place of the error `raw`; `None` passes it unchanged.
+    fn error_for_client(
+        &mut self,
+        state: &SessionState,
+        failed: &PendingResponse,
+        fields: &ErrorFields,
+        raw: &[u8],
+    ) -> Option<Vec<u8>> {
+        let timeout = self.cancellation.take().and_then(|it| it.timeout);
+        let replacement = match (&failed.audience, timeout) {
+            (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
+            (_, Some(timeout)) if fields.kind() == ServerErrorKind::QueryCanceled => {
+                Some(ErrorFields::error(timeout_error(timeout)).to_bytes())
+            }
+            _ => self.with_client_names(state, fields, raw),
+        };
+        // Only the start of a very long error has arrived, so such an error is not replaced.
+        replacement.filter(|_| self.conn.scanner.pending() == 0)
+    }
+
+    /// Puts the client's names of statements into an error, and retires a statement that the
+    /// server does not know.
+    fn with_client_names(
+        &mut self,
+        state: &SessionState,
+        fields: &ErrorFields,
+        raw: &[u8],
+    ) -> Option<Vec<u8>> {
+        let prepared = &mut self.conn.state.prepared;
+        renamed(raw, |number| {
+            let key = prepared.key_of(number)?;
+            if fields.kind() == ServerErrorKind::UnknownStatement {
+                prepared.retire(key);
+            }
+            let mut statements = state.statements.iter();
+            let own = statements.find(|(_, it)| [it.key(), it.private_key()].contains(&key));
+            Some(own.map_or(&b""[..], |(name, _)| name))
+        })
+    }
+
+    /// Applies the part of a message's effects that the server keeps despite the error.
+    fn keep_partial_effects(
+        &mut self,
+        core: &mut PgsqlCore,
+        state: &mut SessionState,
+        intended: OnSuccess,
+    ) {
+        (self.conn.statements()).on_error(&mut state.statements, &intended);
+        let OnSuccess::Run(effects) = intended else {
+            return;
+        };
+        self.pins.join(effects.pins);
+        let made = made_before_error(&effects);
+        core.account.login.names.add_those_of(made);
+        state.made_names.add_those_of(made);
+        state.made_names.remove(UNKNOWN_NAMES);
+        // Part of the failed text may have been committed.
+        for change in effects.changes() {
+            if let SessionChange::Unread(name) = change {
+                self.doubt(name, &state.settings);
+            }
+        }
+    }
+}
