@@ -5,25 +5,52 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_config::rules::Multiplex;
+use quorumsql_config::workload::Class;
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::Run;
 use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::pgsql::pending::StatementTimer;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pins::PinSet;
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts};
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts, Transaction};
 
+use super::attached::AttachedServer;
 use super::failure::retry::Terminated;
+use super::login::identity::PgsqlIdentity;
+use super::observe::log::start_timer;
 use super::plan::cache::CachedRequest;
 use super::plan::sharing::Verdict;
-use super::{PgsqlIdentity, SessionState};
-use crate::session::parts::{Admission, Attempts, Cache, ProofWait, Route, Wait};
+use super::state::SessionState;
+use crate::session::parts::{Admission, Attempts, Cache, Commits, ProofWait, Route, Wait};
 use crate::worker::WorkerContext;
+
+/// The message that begins a request.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// A Query with this text.
+    Query(&'a [u8]),
+    /// The first message of a batch, with all input that follows it.
+    Batch(&'a [u8]),
+    /// A FunctionCall of the function with this OID.
+    FunctionCall(u32),
+}
+
+impl<'a> Source<'a> {
+    /// The text of a Query, or the input from a batch's first message on.
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Query(bytes) | Self::Batch(bytes) => bytes,
+            Self::FunctionCall(_) => &[],
+        }
+    }
+}
 
 /// The statements of a request that the server has been told to run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -211,7 +238,8 @@ impl Request {
         self.route = Route::planned(run);
         self.attempts = Attempts::planned(run, variables, !self.only_prepares());
         self.admission = Admission::planned(run);
-        (self.mirror, self.multiplex) = (run.mirror.take(), run.multiplex);
+        self.mirror = run.mirror.take();
+        self.multiplex = run.multiplex;
         self.digest = facts.digest;
         if run.read.may_write {
             self.assume_write();
@@ -271,7 +299,8 @@ impl Request {
 
     /// Treats the request as a write, whatever its text says, because a reader has refused it.
     pub(crate) fn assume_write(&mut self) {
-        (self.class, self.retry_after) = (StatementClass::Other, None);
+        self.class = StatementClass::Other;
+        self.retry_after = None;
         self.is_harmless = false;
         self.cache.leave();
     }
@@ -332,4 +361,86 @@ impl Request {
             self.route.use_stand_in(reader);
         }
     }
+
+    /// Whether the request may have changed data, which a server commits at once outside a
+    /// transaction.
+    pub(crate) fn may_write(&self) -> bool {
+        let reads = matches!(
+            self.class,
+            StatementClass::Empty
+                | StatementClass::Read
+                | StatementClass::LockingRead
+                | StatementClass::Neutral
+                | StatementClass::Set
+                | StatementClass::Transaction(_)
+        );
+        !reads || self.effects.intersects(UNSEEN_WRITES)
+    }
+
+    pub(crate) fn commits(&self, is_copying: bool) -> Commits {
+        if self.class == StatementClass::Transaction(Transaction::Rollback) {
+            Commits::Never
+        } else if self.ends {
+            Commits::Always
+        } else if self.may_write() && !is_copying {
+            Commits::WithoutTransaction
+        } else {
+            Commits::Never
+        }
+    }
+
+    /// Whether the request may commit something if it is sent in a session with this `status`.
+    pub(crate) fn may_commit_in(&self, status: TransactionStatus) -> bool {
+        (self.commits(false)).is_possible(status != TransactionStatus::Idle || self.begins())
+    }
+
+    /// Whether the request may send notifications or listen to them.
+    pub(crate) fn may_notify(&self) -> bool {
+        self.class != StatementClass::Read || !self.effects.is_empty()
+    }
+
+    /// Whether the request's texts may take a number, or read a last value.
+    #[inline]
+    pub(crate) fn may_use_sequences(&self) -> bool {
+        uses_sequences(self.class, self.effects)
+    }
+
+    /// Whether the request has no effect, by its texts and by its stored code, and its session has
+    /// no state on `server` that could change its meaning. Only such a read may follow others in a
+    /// pipeline, or reuse their plan.
+    #[inline]
+    pub(crate) fn is_stateless(&self, server: Option<&AttachedServer>) -> bool {
+        let has_effects =
+            !self.effects.is_empty() || self.verdict.may_leave_state() || self.verdict.needs_reset;
+        !has_effects && server.is_none_or(|server| server.pins.is_empty())
+    }
+
+    /// Times a statement that is sent now, together with the request's waits.
+    #[inline]
+    pub(crate) fn timer(
+        &mut self,
+        config: &Snapshot,
+        facts: &Rc<KnownStatement>,
+        workload: Class,
+    ) -> Option<StatementTimer> {
+        let mut timer = start_timer(config, facts, workload)?;
+        let waited = std::mem::take(&mut self.waited);
+        timer.started = timer.started.saturating_sub(waited);
+        Some(timer)
+    }
+}
+
+/// Whether statements of this `class` with these `effects` may take a number, or read a last value.
+#[inline]
+pub(crate) fn uses_sequences(class: StatementClass, effects: Effects) -> bool {
+    use StatementClass::{Empty, LockingRead, Neutral, Read, Set, Transaction};
+    const LOOKS: Effects = Effects::CALLS_UNKNOWN
+        .with(Effects::NEXTVAL)
+        .with(Effects::LAST_INSERT_ID)
+        .with(Effects::EXECUTE_TEXT);
+    effects.intersects(LOOKS)
+        || !matches!(
+            class,
+            Read | LockingRead | Neutral | Set | Empty | Transaction(_)
+        )
 }

@@ -1,203 +1,335 @@
 //! The steps of a PostgreSQL request, in order. [`crate::session::parts`] describes the steps and
 //! their parts.
+//!
+//! Only this module knows all steps. [`events`] takes the session's events and waits to them, and
+//! [`messages`] the client's messages.
+
+mod events;
+mod messages;
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_errors::NodeError;
-use quorumsql_io::ticker::micros;
+use quorumsql_observe::logs;
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::sql::Suspect;
 
-use super::answer::relay::Relay;
+use super::acquire::giving_way::{learn_settings, pass_held_connection, pass_read_settings};
+use super::answer::relay::{Forwarded, Relay, Relayed};
+use super::answer::writer_proof::must_hold_answer;
+use super::attached::{is_between_transactions, required};
+use super::input::Passing;
 use super::input::messages::MessageStep;
-use super::plan::admission::workload_error;
-use super::request::{Request, Waiting};
-use super::{End, PgsqlSession, Phase};
-use crate::session::parts::Wait;
-use crate::worker::session::{Interruption, Signal};
-
-/// The input that advances a request.
-pub(crate) enum Progress<'a> {
-    /// The client's next message begins a request, or resumes it after a wait.
-    Request(&'a Rc<Snapshot>, Header, Source<'a>),
-    /// The server has sent more of its answer.
-    Answer(&'a mut Relay),
-}
-
-/// The message that begins a request.
-#[derive(Clone, Copy)]
-pub(crate) enum Source<'a> {
-    /// A Query with this text.
-    Query(&'a [u8]),
-    /// The first message of a batch, with all input that follows it.
-    Batch(&'a [u8]),
-    /// A FunctionCall of the function with this OID.
-    FunctionCall(u32),
-}
-
-impl<'a> Source<'a> {
-    /// The text of a Query, or the input from a batch's first message on.
-    pub(crate) fn bytes(self) -> &'a [u8] {
-        match self {
-            Self::Query(bytes) | Self::Batch(bytes) => bytes,
-            Self::FunctionCall(_) => &[],
-        }
-    }
-}
+use super::phase::{Phase, Stop};
+use super::plan::admission::admit;
+use super::plan::drain::follow_cutovers;
+use super::plan::mapping::follow_mapping;
+use super::plan::sharing::Judge;
+use super::request::{Request, Source};
+use super::send::checks::{pass_fence, pass_string_mode, pass_unproven_read};
+use super::session::{End, PgsqlSession};
+use crate::session::parts::{CannotFollow, Wait};
+use crate::worker::session::Signal;
 
 impl PgsqlSession {
-    /// Takes a request as far as it can go without a wait. Each step either continues, or breaks
-    /// with the [`MessageStep`] for the client's next message. After a wait the request starts
-    /// again from the top, and passes through the steps that it has completed.
-    pub(crate) fn run(&mut self, progress: Progress<'_>) -> ControlFlow<MessageStep> {
-        match progress {
-            Progress::Request(config, header, source) => {
-                let mut request = match self.phase.take_waiting() {
-                    Some(request) => *request,
-                    None => self.plan(config, header, source)?,
-                };
-                request.config = Some(Rc::clone(config));
-                // A cancel request that came during the scan is the session's next event.
-                if self.input.scan.is_some() && self.entry.has_signal(Signal::KillQuery) {
-                    return Break(self.phase.wait(request, MessageStep::Hold));
-                }
-                if request.terminated.is_some() {
-                    return Break(self.phase.wait(request, MessageStep::Dialogue));
-                }
-                if request.attempts.is_delayed() {
-                    let delay = Wait::Delay(request.attempts.take_delay());
-                    return Break(self.phase.wait_for(request, delay));
-                }
-                if self.cutovers().may_concern(self.entry.log.opened()) {
-                    self.pass_cutover(&mut request)?;
-                }
-                if (self.server.as_ref()).is_some_and(|server| server.pins.may_give_way()) {
-                    self.pass_held_connection(&config.pgsql, &request)?;
-                }
-                if (request.verdict.texts()).any(|text| !text.read_settings.is_empty()) {
-                    self.pass_read_settings(&config.pgsql, &request, header)?;
-                }
-                if let Break(wait) = self.judge(config, &mut request) {
-                    return Break(self.phase.wait_for(request, wait));
-                }
-                if request.verdict.suspects.has(&Suspect::Anything) {
-                    self.learn_settings(&config.pgsql, &request, source.bytes());
-                }
-                if self.core.hold.is_active()
-                    && let Break(wait) = self.pass_hold(config, &mut request)
+    /// Takes the request that `source` begins as far as it can go without a wait. Continues once it
+    /// is the request in flight. After a wait the request starts again from the top, and passes
+    /// through the steps that it has completed.
+    fn run(
+        &mut self,
+        config: &Rc<Snapshot>,
+        header: Header,
+        source: Source<'_>,
+    ) -> ControlFlow<MessageStep> {
+        let mut request = match self.phase.take_waiting() {
+            Some(request) => *request,
+            None => {
+                if self.core.default_hostgroup.is_behind(config)
+                    && let Err(why) = self.follow_mapping(config)
                 {
-                    return Break(self.phase.wait_for(request, wait));
+                    return Break(MessageStep::End(why.into()));
                 }
-                if request.route.read().lacks_proof {
-                    self.pass_unproven_read(&mut request, header)?;
-                }
-                if request.cache.is_used() {
-                    request = self.cache(config, request, header)?;
-                }
-                if request.admission.is_limited() {
-                    request = self.admit(config, request, header)?;
-                }
-                self.pass_fence(&mut request, header)?;
-                if request.read.is_some() {
-                    self.judge_for_pipeline(config, &mut request);
-                }
-                if request.route.read().must_wait {
-                    self.acquire_early(config, &request, source);
-                }
-                if let Break(step) = self.acquire(config, &mut request, source) {
-                    request.read.iter_mut().for_each(PlainRead::note_wait);
-                    return Break(self.phase.wait(request, step));
-                }
-                if self.identity.is_welcome_guessed {
-                    self.pass_string_mode(source)?;
-                }
-                self.send(config, request);
-            }
-            Progress::Answer(answer) => {
-                while self.relay(answer) {
-                    self.settle();
+                match self.planning(config).plan(header, source) {
+                    Continue(request) => request,
+                    Break(stop) => return Break(self.stop(config, Request::default(), stop)),
                 }
             }
+        };
+        request.config = Some(Rc::clone(config));
+        if let Break(stop) = self.pass_steps(config, &mut request, source) {
+            return Break(self.stop(config, request, stop));
+        }
+        self.correct_welcome();
+        self.sending().send(config, request);
+        Continue(())
+    }
+
+    /// The steps between the plan and the send. A step that seldom applies costs one branch.
+    #[inline(always)]
+    fn pass_steps(
+        &mut self,
+        config: &Snapshot,
+        request: &mut Request,
+        source: Source<'_>,
+    ) -> ControlFlow<Stop> {
+        let side = &config.pgsql;
+        // A cancel request that came during the scan is the session's next event.
+        if self.client.input.scan().is_some() && self.entry.has_signal(Signal::KillQuery) {
+            return Break(Stop::Hold);
+        }
+        if request.terminated.is_some() {
+            return Break(Stop::Dialogue);
+        }
+        if request.attempts.is_delayed() {
+            return Break(Stop::Wait(Wait::Delay(request.attempts.take_delay())));
+        }
+        if self.core.cutovers().may_concern(self.entry.log.opened()) {
+            self.pass_cutover(request)?;
+        }
+        if let Some(server) = &mut self.server
+            && server.pins.may_give_way()
+        {
+            pass_held_connection(server, side, request)?;
+        }
+        if request
+            .verdict
+            .texts()
+            .any(|text| !text.read_settings.is_empty())
+        {
+            pass_read_settings(&mut self.core, &self.state.settings, side, request)?;
+        }
+
+        let mut judge = Judge {
+            core: &mut self.core,
+            server: &mut self.server,
+            entry: &self.entry,
+            transaction: &self.transaction,
+        };
+        judge.judge(config, request).map_break(Stop::Wait)?;
+        if request.verdict.suspects.has(&Suspect::Anything) {
+            learn_settings(judge.core, side, request, source.bytes());
+        }
+        if judge.core.hold.is_active() {
+            judge.pass_hold(config, request).map_break(Stop::Wait)?;
+        }
+        if request.route.read().lacks_proof {
+            pass_unproven_read(&self.core, request)?;
+        }
+        if request.cache.is_used() {
+            self.planning(config).pass_cache(request)?;
+        }
+        if request.admission.is_limited() {
+            let server = self.server.as_deref_mut();
+            admit(
+                &self.core,
+                &self.entry,
+                server,
+                &mut self.transaction,
+                config,
+                request,
+            )?;
+        }
+        pass_fence(
+            &self.core,
+            self.server.as_deref(),
+            &self.transaction,
+            request,
+        )?;
+
+        let (mut acquiring, client, _) = self.split_for_acquire();
+        if request.read.is_some() {
+            acquiring.judge_for_pipeline(config, &client.link, request);
+        }
+        if request.route.read().must_wait {
+            acquiring.acquire_early(config, request, source);
+        }
+        if let Break(stop) = acquiring.acquire(config, request, source) {
+            request.read.iter_mut().for_each(PlainRead::note_wait);
+            return Break(stop);
+        }
+        if self.identity.told.is_guessed() {
+            let conn = &required(self.server.as_deref()).conn;
+            pass_string_mode(&self.identity.told, &self.state.settings, conn, source)?;
         }
         Continue(())
     }
 
-    /// Waits for the first thing that the waiting request lacks. The request then enters
-    /// [`Self::run`] again, unless it has failed.
-    pub(crate) async fn await_request(&mut self) -> Result<(), End> {
-        if let Phase::Waiting(request) = &mut self.phase {
-            if let Some(terminated) = request.terminated.take() {
-                if let Some(error) = Box::pin(terminated.error_if_killed(&self.core)).await {
-                    self.fail(&error);
-                }
-                return Ok(());
+    /// Carries out a step's decision to stop `request`, and returns the step for its message.
+    #[inline(never)]
+    fn stop(&mut self, config: &Snapshot, mut request: Request, stop: Stop) -> MessageStep {
+        // The message stays in the input, and is handled again at once.
+        let read_again = MessageStep::Pass(Passing::default());
+        match stop {
+            Stop::Over(step) => step,
+            Stop::Local(batch) => {
+                self.phase = Phase::Local(batch);
+                read_again
             }
-            if let Some(wait) = request.wait.take() {
-                let waited = {
-                    let Request {
-                        cache, admission, ..
-                    } = &mut **request;
-                    let finish = pin!(wait.finish(&self.core, &self.entry, cache, admission));
-                    // Requests before a Terminate run even if the client is gone.
-                    if self.input.has_said_goodbye() {
-                        Ok(finish.await)
-                    } else {
-                        self.entry.watch(&mut self.link, finish).await
-                    }
-                };
-                match waited {
-                    Ok(Ok(()))
-                        if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() =>
-                    {
-                        self.fail(&ErrorFields::error(NodeError::TriggersUnchecked));
-                    }
-                    Ok(Ok(())) => {}
-                    Ok(Err(refusal)) => self.fail(&workload_error(&refusal)),
-                    Err(Interruption::ClientGone) => return Err(End::Quiet),
-                    Err(Interruption::Signal(signal)) => return self.on_signal(signal),
+            Stop::Hold => {
+                self.phase.keep(request);
+                MessageStep::Hold
+            }
+            Stop::Dialogue => {
+                self.phase.keep(request);
+                MessageStep::Dialogue
+            }
+            Stop::Wait(wait) => {
+                request.wait = Some(wait);
+                self.stop(config, request, Stop::Dialogue)
+            }
+            Stop::Queue => {
+                // The request may have just got a connection from the pool.
+                self.keep_or_release();
+                self.stop(config, request, Stop::Wait(Wait::Slot))
+            }
+            Stop::Drain => {
+                // Open transactions may need the request's workload slot.
+                request.admission.withdraw();
+                self.keep_or_release();
+                self.entry.log.enter(logs::Phase::Queue);
+                self.phase.hold(request);
+                MessageStep::Hold
+            }
+            Stop::Begin => {
+                self.correct_welcome();
+                self.sending().send_begin(config, &request);
+                self.stop(config, request, Stop::Hold)
+            }
+            Stop::GiveWay => {
+                self.drop_plan();
+                if self.server.is_some() {
+                    MessageStep::Hold
+                } else {
+                    read_again
                 }
-                return Ok(());
+            }
+            Stop::Fenced(text) => {
+                let error = ErrorFields::error(NodeError::Fenced.with(text.as_str()));
+                if let Err(end) = self.lose(text) {
+                    return MessageStep::End(end);
+                }
+                self.transaction.explain_loss(error);
+                read_again
             }
         }
-        match &mut self.server {
-            None => self.await_connection().await,
-            Some(server) => {
-                // A cancel request that has not arrived yet would hit the next statement.
-                server.conn.await_cancel().await;
+    }
+
+    /// Relays and settles the bytes that the server has sent, including the remainder of the previous
+    /// read.
+    fn on_server(&mut self) -> Result<(), End> {
+        let server = required(self.server.as_deref_mut());
+        if must_hold_answer(server, &self.core) {
+            return Ok(());
+        }
+        let Some(chunk) = server.rest.take() else {
+            return Ok(());
+        };
+        let mut relay = Relay::default();
+        // An error may drop the connection, and with it the rest of the answer.
+        while self.server.is_some() {
+            let mut answering = self.answering();
+            match answering.relay(&chunk, &mut relay) {
+                Relayed::Request => answering.settle(),
+                Relayed::All => break,
+                Relayed::Trouble(trouble, message) => match self.on_trouble(trouble, message) {
+                    Ok(replacement) => relay.apply(
+                        &chunk,
+                        message.raw.len(),
+                        replacement,
+                        self.server.as_deref_mut(),
+                    ),
+                    Err(cause) => {
+                        relay.lose(cause);
+                        break;
+                    }
+                },
+            }
+        }
+        match relay.forward(
+            chunk,
+            self.server.as_deref_mut(),
+            &self.core,
+            &mut self.client,
+        ) {
+            Forwarded::Done => Ok(()),
+            Forwarded::Lost(cause) => self.lose(cause),
+            Forwarded::RunAgain(cause) => {
+                let server = required(self.server.take());
+                self.run_again(*server, &cause);
                 Ok(())
             }
         }
     }
-}
 
-impl Phase {
-    /// Keeps `request` while its message waits for `step`.
-    pub(crate) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
-        self.keep(request);
-        step
+    /// Continues unless a cutover holds `request`, or ends the session. Open transactions finish.
+    #[cold]
+    fn pass_cutover(&mut self, request: &mut Request) -> ControlFlow<Stop> {
+        let must_await_turn = self.work().must_await_turn(request);
+        if !is_between_transactions(self.server.as_deref()) {
+            return Continue(());
+        }
+        let hostgroup = request.route.hostgroup();
+        if let Err(why) = follow_cutovers(&mut self.core, &self.entry, &mut self.server, hostgroup)
+        {
+            return Break(Stop::end(why.into()));
+        }
+        if self.work().may_pass(request, must_await_turn) {
+            Continue(())
+        } else {
+            Break(Stop::Drain)
+        }
     }
 
-    /// Keeps `request` until its message is handled again.
-    pub(crate) fn keep(&mut self, mut request: Request) {
-        request.waiting = Waiting::Since(micros());
-        *self = Self::Waiting(Box::new(request));
+    /// Adopts the mapping of `config`, unless a transaction must finish first.
+    #[cold]
+    fn follow_mapping(&mut self, config: &Snapshot) -> Result<(), CannotFollow> {
+        if !is_between_transactions(self.server.as_deref()) {
+            return Ok(());
+        }
+        let told = &mut self.identity.told;
+        follow_mapping(
+            &mut self.core,
+            &self.entry,
+            &mut self.server,
+            &self.state,
+            told,
+            config,
+        )?;
+        self.planning(config).reroute_begin()
     }
 
-    /// Keeps `request` while a drain or a cutover holds it.
-    pub(crate) fn hold(&mut self, mut request: Request) -> MessageStep {
-        request.waiting = Waiting::Held;
-        *self = Self::Waiting(Box::new(request));
-        MessageStep::Hold
+    /// Tells the client the parameters that its login has guessed, before a request begins on a
+    /// connection with the session's settings.
+    #[inline]
+    fn correct_welcome(&mut self) {
+        if self.identity.told.is_guessed()
+            && let Some(server) = &self.server
+            && !server.conn.due.awaits_sync()
+            && server.conn.state.settings == self.state.settings
+        {
+            let corrections = self.identity.correct_welcome(&server.conn.state);
+            self.client.write(&self.core.ctx, &corrections);
+        }
     }
 
-    /// Keeps `request` until a dialogue has performed `wait`.
-    pub(crate) fn wait_for(&mut self, mut request: Request, wait: Wait) -> MessageStep {
-        request.wait = Some(wait);
-        self.wait(request, MessageStep::Dialogue)
+    /// Drops the waiting request, with any connection that it has got. Its message is still in the
+    /// input.
+    #[cold]
+    fn drop_plan(&mut self) {
+        self.phase = Phase::Serving;
+        self.state.flags.rewind();
+        self.keep_or_release();
+    }
+
+    #[inline]
+    fn keep_or_release(&mut self) {
+        if self.server.is_some() {
+            let (mut acquiring, _, phase) = self.split_for_acquire();
+            acquiring.keep_or_release(phase);
+        }
     }
 }

@@ -1,5 +1,4 @@
-//! The state that the PostgreSQL sessions of one worker share, and how a session's state moves
-//! between workers.
+//! The state that the PostgreSQL sessions of one worker share.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,7 +13,6 @@ use quorumsql_servers::backend::pgsql::settings::{Parameters, Settings};
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
-use super::SessionState;
 use super::observe::mirror::PgsqlCopy;
 use super::plan::names::NamesInUse;
 use crate::logins::{Account, Secret};
@@ -24,6 +22,7 @@ use crate::worker::WorkerContext;
 
 /// The most users whose derived secrets are cached.
 const SECRETS_LIMIT: usize = 10_000;
+
 /// The most welcomes that are cached.
 const WELCOME_LIMIT: usize = 1_000;
 
@@ -104,38 +103,4 @@ impl PgsqlWorker {
 /// The variables of PostgreSQL under the present configuration.
 pub(crate) fn variables(ctx: &WorkerContext) -> Arc<quorumsql_config::Variables> {
     Arc::clone(&ctx.config().side(Protocol::Pgsql).variables)
-}
-
-impl SessionState {
-    /// Takes the state off its worker. The returned function attaches it to another worker.
-    pub(crate) fn detach(self) -> impl FnOnce(&WorkerContext, &PgsqlWorker) -> Self + Send {
-        let Self {
-            settings,
-            told_name,
-            made_names,
-            statements,
-            sequences,
-            flags,
-            portals: _,
-        } = self;
-        let statements: Vec<_> = (statements.into_iter())
-            .map(|(name, statement)| (name, statement.detach()))
-            .collect();
-        move |ctx, worker| {
-            let parameters = &mut *worker.parameters.borrow_mut();
-            let registry = &mut *worker.registry.borrow_mut();
-            let scan = |scan, sql: &[u8]| ctx.attach_scan(Protocol::Pgsql, scan, sql);
-            let attach = |(name, statement)| (name, registry.attach(statement, parameters, scan));
-            let statements = statements.into_iter().map(attach).collect();
-            Self {
-                settings: settings.shared(parameters),
-                told_name,
-                made_names,
-                statements,
-                sequences,
-                flags,
-                portals: Vec::new(),
-            }
-        }
-    }
 }

@@ -3,83 +3,65 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumsql_errors::ServerErrorKind;
-use quorumsql_io::driver;
+use quorumsql_errors::NodeError;
+use quorumsql_io::{TICK, driver};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::pgsql::check::Findings;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::sql::{Effects, exclusive_database};
+use quorumsql_wire::sql::{Effects, Suspects};
 
-use crate::frontend::pgsql::input::deadline::Deadline;
-use crate::frontend::pgsql::input::messages::{LONGEST, MessageStep};
+use super::Acquiring;
+use super::check::FailedCheck;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::connection::Tenure;
+use crate::frontend::pgsql::phase::Phase;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, Exchange, PgsqlCore, PgsqlSession, Phase};
+use crate::frontend::pgsql::session::{End, PgsqlCore};
 use crate::session::parts::last_id::QUESTION_WAIT;
-use crate::worker::WorkerContext;
+use crate::session::parts::{IDLE_HOLD, PinSource};
 use crate::worker::session::Signal;
-use crate::worker::vacate::Vacating;
 
 /// How long the reset of a connection may take after its session has ended.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
-impl PgsqlSession {
-    /// Fails the client's next message with `fields`, together with the request that the message
-    /// begins.
-    #[cold]
-    pub(crate) fn fail(&mut self, fields: &ErrorFields) {
-        self.abandon_ping();
-        let request = self.phase.take_waiting();
-        if let Some(request) = &request {
-            self.planner(&self.config()).count_unsent(request, fields);
-            if fields.kind() == ServerErrorKind::QueryCanceled {
-                self.fail_transaction(request, fields);
-            }
-        }
-        if request.is_some_and(|request| request.sets_context)
-            && self.status() == TransactionStatus::Idle
-        {
-            self.phase = Phase::Ending(Box::new(fields.clone()));
-            return;
-        }
-        if let Some(server) = &mut self.server {
-            server.end_replay();
-        }
-        if let Some(input) = &self.input.bytes
-            && let Ok(Some(header)) = Header::decode(input, LONGEST)
-            && let MessageStep::Pass(passing) = self.refuse(fields, header)
-        {
-            self.input.passing = passing;
-        }
-    }
+/// How long a sequence's state pins an idle session's connection. This is the default of ProxySQL's
+/// `auto_increment_delay_multiplex_timeout_ms`.
+const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
 
+impl Acquiring<'_> {
     /// Releases the connection if the server is idle and no pin is left. First queries the server
     /// if only the server knows whether a pin has ended, what value a setting has, or what stored
     /// code has left.
-    pub(crate) fn keep_or_release(&mut self) {
-        let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
+    pub(crate) fn keep_or_release(&mut self, phase: &Phase) {
+        let (Some(server), None) = (self.server.as_deref_mut(), phase.waiting()) else {
             // The session has nothing to release, or its waiting request needs the connection.
             return;
         };
         if !server.conn.due.is_idle()
-            || server.output.is_some()
+            || server.conn.has_output()
             || server.conn.status != TransactionStatus::Idle
         {
             return;
         }
         if server.pins.may_give_way() {
-            server.review_hold(&self.core);
+            server
+                .check
+                .giving_way
+                .review(&server.conn, &mut server.pins, self.core);
         }
         if server.pins.has(Pin::Unread)
-            && let Some(question) = server.question_of_settings()
+            && let Some(question) = server.unread.question(&mut server.conn, &mut server.pins)
         {
-            server.send_question(OnSuccess::ReadSettings, &question);
+            server
+                .conn
+                .send_question(OnSuccess::ReadSettings, &question);
         } else if !server.pins.is_empty() {
             server.tickets.retain(server.pins);
-            if server.send_check(&self.core) {
-                self.deadline = Deadline::New;
+            if server.check.ask(&mut server.conn, server.pins, self.core) {
+                self.deadline.restart();
             }
         } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
             // A hold keeps the connection anyway, and stored code's residue needs its owner's end.
@@ -87,9 +69,9 @@ impl PgsqlSession {
                 && !server.conn.is_reserved()
                 && !server.conn.state.residue.exists();
             if server.request.awaits_question && is_plain {
-                return self.last_id.keep(server.conn, QUESTION_WAIT);
+                return self.last_id.keep(server.conn.into_pooled(), QUESTION_WAIT);
             }
-            self.core.release(server.conn);
+            self.core.release(server.conn.into_pooled());
             (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
         }
     }
@@ -98,8 +80,6 @@ impl PgsqlSession {
     /// state.
     #[cold]
     pub(crate) fn give_up_connection(&mut self) {
-        // Cancel a running statement, which would keep running if the socket were only closed.
-        let _ends_anyway = self.cancel_statement(None);
         self.core
             .account
             .pool
@@ -112,18 +92,18 @@ impl PgsqlSession {
     }
 
     fn reset_or_close(&mut self, mut server: AttachedServer) {
-        server.end_reading();
+        server.unread.end(&mut server.conn, &mut server.pins);
         let is_usable = server.conn.due.is_idle()
             && server.rest.is_none()
             && server.conn.link.unsent() == 0
             && !server.conn.may_be_cancelled()
-            && !server.conn.is_pipelined();
+            && server.conn.tenure() == Tenure::Own;
         // A reset may not clear hidden state, so the connection is closed.
         if !is_usable || server.conn.tainted || server.pins.has_hidden_state() {
             return;
         }
         let may_have_origin = server.check.suspects_anything();
-        let mut conn = server.conn;
+        let mut conn = server.conn.into_pooled();
         let ctx = Rc::clone(&self.core.ctx);
         let mut hold = std::mem::take(&mut self.core.hold);
         driver::spawn(async move {
@@ -144,19 +124,6 @@ impl PgsqlSession {
         });
     }
 
-    /// The configuration of the waiting or running request, or the newest if there is no request.
-    pub(crate) fn config(&self) -> Rc<Snapshot> {
-        let in_flight = || self.server.as_ref().map(|server| &server.request);
-        self.core.config_of(self.phase.waiting().or_else(in_flight))
-    }
-
-    /// Whether the server has received part of a batch, but not its Sync.
-    pub(crate) fn is_in_batch(&self) -> bool {
-        self.server
-            .as_ref()
-            .is_some_and(|server| server.conn.due.awaits_sync())
-    }
-
     /// Gives up a connection to a former writer that is kept only for `lastval()`, unless `request`
     /// asks for that. Each write renews the pin, so the session would otherwise write there until
     /// a statement is cut off.
@@ -170,79 +137,116 @@ impl PgsqlSession {
                 && !request.effects.contains(Effects::LAST_INSERT_ID)
         };
         if let Some(server) = self.server.take_if(may_leave) {
-            self.core.release(server.conn);
+            self.core.release(server.conn.into_pooled());
         }
+    }
+
+    /// Ends the reasons to keep the connection whose time is over. The session then looks for
+    /// waiting clients, and releases the connection if it is free.
+    pub(crate) fn on_held_tick(&mut self) -> Result<(), End> {
+        let left = |limit| self.entry.idle_time_left(self.core.ctx.ticker(), limit);
+        let Some(idle_time) = left(self.core.variables().wait_timeout) else {
+            return Err(End::Fatal(ErrorFields::fatal(NodeError::IdleTimeout)));
+        };
+        let Some(server) = self.server.as_deref_mut() else {
+            self.deadline.restart();
+            return Ok(());
+        };
+        // A waiting client must get the connection well before its own time limit.
+        let may_yield = self.state.sequences.is_answered() || left(SEQUENCE_LIMIT / 2).is_none();
+        if left(SEQUENCE_LIMIT).is_none() || may_yield && server.conn.is_wanted() {
+            server.pins.remove(Pin::Sequence);
+        }
+        if left(IDLE_HOLD).is_none() {
+            server.check.giving_way.end_idle_hold(&server.conn);
+        }
+        if server.pins.is_empty() {
+            // The time with the connection counts towards `wait_timeout`.
+            self.deadline.continue_idle(self.entry, idle_time);
+        } else {
+            self.entry.timer.arm(TICK);
+        }
+        Ok(())
     }
 }
 
 impl AttachedServer {
-    /// Whether the server accepts COPY data from the client.
-    pub(crate) fn is_copying(&self) -> bool {
-        matches!(self.exchange, Exchange::Copying { .. })
+    /// Notes that a message which is sent now may leave the `suspects`, whether or not it succeeds.
+    pub(crate) fn suspect(
+        &mut self,
+        core: &PgsqlCore,
+        suspects: &Suspects,
+        text: Option<&Rc<KnownStatement>>,
+    ) {
+        self.check.suspect(
+            &mut self.conn,
+            &mut self.pins,
+            &mut self.unread,
+            core,
+            suspects,
+            text,
+        );
     }
 
-    /// Whether nothing is on its way to or from the server.
-    #[inline]
-    fn is_quiet(&self) -> bool {
-        self.conn.due.is_idle() && self.output.is_none() && self.rest.is_none()
-    }
-
-    /// Whether the connection is quiet, and has no transaction.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.conn.status == TransactionStatus::Idle && self.is_quiet()
-    }
-
-    /// Whether the statement is over, but its cancel request is still in flight.
-    ///
-    /// The server usually ends the statement before it closes the request's socket. Until then the
-    /// request could hit the next statement, so a release would have to close the connection.
-    /// PgBouncer waits in the same way (`SV_BEING_CANCELED` in `release_server`).
-    #[inline]
-    pub(crate) fn awaits_cancel(&self) -> bool {
-        self.conn.cancel.is_some() && self.is_quiet()
-    }
-
-    /// Whether the session keeps the connection, whatever its next statement is.
-    pub(crate) fn is_kept(&self) -> bool {
-        !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
-    }
-
-    /// Whether a new connection may succeed where this one fails: the cause may be settings that
-    /// another client has left here.
-    pub(crate) fn is_replaceable(&self) -> bool {
-        !self.is_kept() && self.conn.state.settings != self.conn.state.opened
-    }
-
-    /// Closes the pooled connections to a database if the DDL in `sql` needs exclusive use of that
-    /// database.
+    /// Applies the answer to a check.
     #[cold]
-    pub(crate) fn vacate_for(&mut self, ctx: &Rc<WorkerContext>, session: u32, sql: &[u8]) {
-        if let Some(database) = exclusive_database(sql) {
-            self.exchange = Exchange::Vacating {
-                _guard: Vacating::start(ctx, database, session),
-            };
+    pub(crate) fn on_checked(&mut self, core: &mut PgsqlCore, findings: &Findings) {
+        self.check.on_findings(
+            &mut self.conn,
+            &mut self.pins,
+            &mut self.unread,
+            core,
+            findings,
+        );
+        self.note_found_pins(core);
+    }
+
+    /// Handles a check that the server has not answered. Returns the client's warning, if the
+    /// connection must be closed for it.
+    #[cold]
+    pub(crate) fn on_failed_check(
+        &mut self,
+        core: &mut PgsqlCore,
+        session: u32,
+        fields: &ErrorFields,
+    ) -> Option<ErrorFields> {
+        match self
+            .check
+            .on_failure(&mut self.conn, &mut self.pins, fields)
+        {
+            FailedCheck::AskAgain => None,
+            FailedCheck::Assume(pins) => {
+                self.on_checked(
+                    core,
+                    &Findings {
+                        pins,
+                        ..Findings::default()
+                    },
+                );
+                None
+            }
+            FailedCheck::Close => {
+                tracing::warn!(
+                    session.id = session,
+                    cause = fields.message,
+                    "server connection is closed: its state after dynamic SQL cannot be checked"
+                );
+                let text =
+                    "server connection closed: any session state that dynamic SQL left is lost";
+                Some(ErrorFields::warning(text).detail(&*fields.message))
+            }
         }
     }
 
-    /// Frees the last request's configuration, cache fill and workload slot once everything is
-    /// answered.
-    pub(crate) fn release_config(&mut self) {
-        if self.conn.due.is_empty() {
-            self.request.config = None;
-            self.request.cache.leave();
-            let is_open = self.conn.status != TransactionStatus::Idle;
-            self.request
-                .admission
-                .finish(&mut self.transaction.slot, is_open);
+    /// Attributes new pins to the latest statement with suspects, and to its stored code.
+    pub(crate) fn note_found_pins(&mut self, core: &PgsqlCore) {
+        if let Some(text) = self
+            .check
+            .suspected_text()
+            .filter(|_| self.pins.has_state())
+        {
+            let pins = (self.pins, &mut self.tickets);
+            core.note_pins(pins, self.conn.hostgroup(), "", PinSource::Check(text));
         }
-    }
-}
-
-impl PgsqlCore {
-    /// The configuration of `request`, or the newest if the request has none.
-    pub(crate) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
-        request
-            .and_then(|request| request.config.clone())
-            .unwrap_or_else(|| self.ctx.config())
     }
 }

@@ -1,30 +1,30 @@
 //! Strong reads that are sent before the writer's position is known
-//! ([`EarlyRead`](quorumsql_servers::consistency::EarlyRead)). The session enters
-//! [`PgsqlSession::confirm_early`] right after the send, so it reads nothing of an unconfirmed
-//! answer.
+//! ([`EarlyRead`](quorumsql_servers::consistency::EarlyRead)). The session waits for that position
+//! right after the send, so it reads nothing of an unconfirmed answer.
 
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::{Pgsql, send_cancel};
+use quorumsql_servers::pins::PinSet;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::CatalogSource;
+use quorumsql_servers::sharing::{Basis, CatalogSource};
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::StatementClass;
 
-use crate::frontend::pgsql::request::{Prelude, Request};
-use crate::frontend::pgsql::run::Source;
-use crate::frontend::pgsql::{AttachedServer, End, Exchange, PgsqlSession, SMALL_MESSAGE};
+use super::Acquiring;
+use crate::frontend::pgsql::SMALL_MESSAGE;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::request::{Prelude, Request, Source};
+use crate::frontend::pgsql::session::PgsqlCore;
 use crate::session::parts::EARLY_DISCARD_LIMIT;
 
 impl Request {
-    /// Whether the request can run twice and leaves nothing on its connection. The cache, mirrors
-    /// and workload limits each expect one execution.
+    /// Whether the request can run twice and leaves nothing on its connection.
     fn may_run_early(&self, source: Source<'_>) -> bool {
         let is_short = match source {
             Source::Query(bytes) | Source::Batch(bytes) => bytes.len() <= SMALL_MESSAGE,
@@ -33,13 +33,12 @@ impl Request {
         let is_plain =
             self.class == StatementClass::Read && self.retry_after == Some(Failure::Lost);
         let may_pin = self.verdict.may_leave_state() || self.multiplex == Some(Multiplex::Pin);
-        let is_observed =
-            self.cache.is_used() || self.mirror.is_some() || self.admission.is_limited();
-        is_short && is_plain && !may_pin && !is_observed && self.prelude != Prelude::RanEarly
+
+        is_short && is_plain && !may_pin && self.prelude != Prelude::RanEarly
     }
 }
 
-impl PgsqlSession {
+impl Acquiring<'_> {
     /// Attaches a connection for a read that must wait for the writer's position, if the read can
     /// be sent on it at once.
     #[inline(never)]
@@ -49,74 +48,62 @@ impl PgsqlSession {
         request: &Request,
         source: Source<'_>,
     ) {
-        // An unconfirmed answer would hold up the reads behind it.
-        let may_be_pipelined = request.read.is_some() && self.core.account.pool.is_pipelining();
-        let is_free = self.server.is_none() && self.begin.is_none();
-        if !is_free || may_be_pipelined || !request.may_run_early(source) {
+        let is_mirrored = request.mirror.is_some();
+        let is_allowed = self.core.allows_early(
+            request.read.as_ref(),
+            &request.cache,
+            &request.admission,
+            is_mirrored,
+        );
+        let is_free = self.server.is_none() && !self.transaction.is_deferred();
+        if !is_free || !is_allowed || !request.may_run_early(source) {
             return;
         }
         let plan = (&request.route, &request.attempts);
         let basis = request.verdict.basis;
-        let Some((conn, early)) = self.core.acquire_early(&self.entry, config, plan, basis) else {
+        let Some((conn, early)) = self.core.acquire_early(self.entry, config, plan, basis) else {
             return;
         };
         self.attach(conn, request.effects);
         let is_unfit = |server: &mut Box<AttachedServer>| {
             let may_pin = server.conn.state.has_login_trigger
                 && request.verdict.source != CatalogSource::Read;
-            let is_ready = server.is_ready(&self.state, request)
+            let is_ready = server.is_ready(self.state, request)
                 && !server.conn.state.residue.is_foreign_to(&self.core.owner)
                 && server.conn.has_no_pending_cancel();
             early.is_some() && (may_pin || !is_ready)
         };
         if let Some(server) = self.server.take_if(is_unfit) {
-            server.conn.release();
-        } else if let Some(server) = &mut self.server {
+            server.conn.into_pooled().release();
+        } else if let Some(server) = self.server
+            && let Some(early) = early
+        {
             // `attach` may have declined the connection.
-            server.early = early;
+            server.answer.await_position(early);
         }
     }
+}
 
-    /// Whether the request in flight has been sent early, and is not confirmed yet.
-    #[inline]
-    pub(crate) fn is_unconfirmed(&self) -> bool {
-        (self.server.as_ref()).is_some_and(|server| server.early.is_some())
+/// Discards the answer to an early read that has to run again. `basis` is that of its verdict.
+pub(crate) fn discard_early_answer(
+    core: &PgsqlCore,
+    conn: PooledConnection<Pgsql>,
+    pins: PinSet,
+    basis: Basis,
+) {
+    // The server would never finish the answer to a request that it has only in part.
+    let is_sent_whole = !conn.due.awaits_sync() && conn.link.unsent() == 0;
+    if !pins.is_empty() || !is_sent_whole {
+        return;
     }
-
-    /// Waits until the answer of an early read may be relayed, or else starts the request again.
-    pub(crate) async fn confirm_early(&mut self) -> Result<(), End> {
-        let early = self
-            .attached()
-            .server
-            .early
-            .take()
-            .expect("the read is unconfirmed");
-        if self.core.ctx.readers.confirm(Protocol::Pgsql, early).await {
-            return Ok(());
+    let ctx = Rc::clone(&core.ctx);
+    let stop = move |conn: &PooledConnection<Pgsql>| {
+        if let Some(key) = conn.state.key.clone() {
+            drop(send_cancel(&ctx, key, async { true }));
         }
-        let is_repeatable =
-            |server: &mut Box<AttachedServer>| matches!(server.exchange, Exchange::Repeatable(_));
-        let server = self.server.take_if(is_repeatable);
-        let has_pins = server.as_ref().is_some_and(|it| !it.pins.is_empty());
-        let Some((conn, mut request)) = server.and_then(|server| self.rewind(*server)) else {
-            return self.lose("the replica may have lacked a commit".into());
-        };
-        // The server would never finish the answer to a request that it has only in part.
-        if !has_pins && !conn.due.awaits_sync() && conn.link.unsent() == 0 {
-            let ctx = Rc::clone(&self.core.ctx);
-            let stop = move |conn: &PooledConnection<Pgsql>| {
-                if let Some(key) = conn.state.key.clone() {
-                    drop(send_cancel(&ctx, key, async { true }));
-                }
-            };
-            let skip = async |conn: &mut PooledConnection<Pgsql>| skip_answer(conn).await.is_some();
-            let terms = (request.verdict.basis, EARLY_DISCARD_LIMIT);
-            self.core.discard_answers(conn, terms, skip, stop);
-        }
-        request.prelude = Prelude::RanEarly;
-        self.phase.keep(request);
-        Ok(())
-    }
+    };
+    let skip = async |conn: &mut PooledConnection<Pgsql>| skip_answer(conn).await.is_some();
+    core.discard_answers(conn, (basis, EARLY_DISCARD_LIMIT), skip, stop);
 }
 
 /// Reads and drops all responses that are due. `None` if the connection must be closed.

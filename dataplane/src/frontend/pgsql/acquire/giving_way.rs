@@ -9,13 +9,15 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::ProtocolConfig;
 use quorumsql_errors::NodeError;
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::Header;
 
-use crate::frontend::pgsql::input::messages::{MessageStep, Passing};
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::phase::Stop;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlSession};
+use crate::frontend::pgsql::session::PgsqlCore;
 
 /// How far a session has come with giving way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,114 +35,111 @@ impl GivingWay {
     pub(crate) fn has_begun(self) -> bool {
         matches!(self, Self::Asking | Self::AskingAgain)
     }
-}
 
-impl AttachedServer {
     /// Ends an attempt to give way that state has stopped, because a new request begins.
     #[inline]
     pub(crate) fn resume_hold(&mut self) {
-        if self.check.giving_way.has_begun() {
-            self.check.giving_way = GivingWay::Holding;
+        if self.has_begun() {
+            *self = Self::Holding;
         }
     }
 
     /// Begins to give way, unless that has begun.
-    pub(crate) fn give_way(&mut self) {
-        if !self.check.giving_way.has_begun() {
-            self.check.giving_way = GivingWay::Asking;
+    pub(crate) fn begin(&mut self) {
+        if !self.has_begun() {
+            *self = Self::Asking;
         }
     }
 
     /// Gives way after a second of idleness, unless that would close a connection which nobody needs.
-    pub(crate) fn end_idle_hold(&mut self) {
-        if !self.conn.tainted {
-            self.give_way();
+    pub(crate) fn end_idle_hold(&mut self, conn: &Connection) {
+        if !conn.tainted {
+            self.begin();
         }
     }
 
     /// Decides between two requests whether the session keeps a connection that it may give up.
     #[cold]
-    pub(crate) fn review_hold(&mut self, core: &PgsqlCore) {
-        let hostgroup = self.conn.hostgroup();
-        let is_dynamic = self.pins.has(Pin::Unchecked);
+    pub(crate) fn review(&mut self, conn: &Connection, pins: &mut PinSet, core: &PgsqlCore) {
+        let hostgroup = conn.hostgroup();
+        let is_dynamic = pins.has(Pin::Unchecked);
         // A session that stays on a reader could not write.
         let is_on_reader = || core.ctx.config().pgsql.writer_of(hostgroup) != hostgroup;
-        if self.conn.must_be_given_up() || is_dynamic && is_on_reader() {
-            self.give_way();
-        } else if is_dynamic && self.check.giving_way == GivingWay::NotYet {
-            self.check.giving_way = GivingWay::Holding;
+        if conn.must_be_given_up() || is_dynamic && is_on_reader() {
+            self.begin();
+        } else if is_dynamic && *self == Self::NotYet {
+            *self = Self::Holding;
         }
-        let is_last_pin = !is_dynamic && !self.pins.has(Pin::Sequence);
-        if is_last_pin && self.check.giving_way.has_begun() {
-            self.pins.remove(Pin::BackendId);
+        let is_last_pin = !is_dynamic && !pins.has(Pin::Sequence);
+        if is_last_pin && self.has_begun() {
+            pins.remove(Pin::BackendId);
         }
     }
 }
 
-impl PgsqlSession {
-    /// Gives way before a request for another failover domain. Its message is then read again.
-    #[cold]
-    pub(crate) fn pass_held_connection(
-        &mut self,
-        side: &ProtocolConfig,
-        request: &Request,
-    ) -> ControlFlow<MessageStep> {
-        let wanted = request.route.hostgroup();
-        let is_in_the_way =
-            |server: &&mut AttachedServer| server.held().may_park(side, request.class, wanted);
-        let Some(server) = self.server.as_deref_mut().filter(is_in_the_way) else {
-            return Continue(());
-        };
-        server.pins.remove(Pin::Sequence);
-        server.give_way();
-        self.drop_plan();
-        Break(match self.server {
-            Some(_) => MessageStep::Hold,
-            None => MessageStep::Pass(Passing::default()),
-        })
+/// Begins to give way before a request for another failover domain.
+#[cold]
+pub(crate) fn pass_held_connection(
+    server: &mut AttachedServer,
+    side: &ProtocolConfig,
+    request: &Request,
+) -> ControlFlow<Stop> {
+    if !server
+        .held()
+        .may_park(side, request.class, request.route.hostgroup())
+    {
+        return Continue(());
     }
+    server.pins.remove(Pin::Sequence);
+    server.check.giving_way.begin();
+    Break(Stop::GiveWay)
+}
 
-    /// Learns the custom settings that the arguments of dynamic SQL may set. `input` has the request's
-    /// texts and values.
-    #[cold]
-    pub(crate) fn learn_settings(&self, side: &ProtocolConfig, request: &Request, input: &[u8]) {
-        if let Some(view) = self.core.view(side, request.route.hostgroup()) {
-            for name in settings_in(input) {
-                view.note_read_setting(&name, None);
-            }
+/// Learns the custom settings that the arguments of dynamic SQL may set. `input` has the request's
+/// texts and values.
+#[cold]
+pub(crate) fn learn_settings(
+    core: &PgsqlCore,
+    side: &ProtocolConfig,
+    request: &Request,
+    input: &[u8],
+) {
+    if let Some(view) = core.view(side, request.route.hostgroup()) {
+        for name in settings_in(input) {
+            view.note_read_setting(&name, None);
         }
     }
+}
 
-    /// Fails `request` if it reads a custom setting that the session may have lost by giving way. The
-    /// setting then counts as the session's own, so that the client is told once.
-    #[cold]
-    pub(crate) fn pass_read_settings(
-        &mut self,
-        side: &ProtocolConfig,
-        request: &Request,
-        header: Header,
-    ) -> ControlFlow<MessageStep> {
-        let Some(view) = self.core.view(side, request.route.hostgroup()) else {
-            return Continue(());
-        };
-        let mut own = self.core.account.login.names.clone();
-        (request.verdict.texts()).for_each(|text| own.add_those_of(&text.changes));
-        let mut lost = None;
-        for name in request.verdict.texts().flat_map(|text| &text.read_settings) {
-            let is_own = own.has(name) || self.state.settings.get(name).is_some();
-            if view.note_read_setting(name, self.core.account.login.first_asked) && !is_own {
-                self.core.account.login.names.add(name);
-                lost = Some(name);
-            }
+/// Fails `request` if it reads a custom setting that the session may have lost by giving way. The
+/// setting then counts as the session's own, so that the client is told once.
+#[cold]
+pub(crate) fn pass_read_settings(
+    core: &mut PgsqlCore,
+    settings: &Settings,
+    side: &ProtocolConfig,
+    request: &Request,
+) -> ControlFlow<Stop> {
+    let Some(view) = core.view(side, request.route.hostgroup()) else {
+        return Continue(());
+    };
+    let mut own = core.account.login.names.clone();
+    (request.verdict.texts()).for_each(|text| own.add_those_of(&text.changes));
+    let mut lost = None;
+    for name in request.verdict.texts().flat_map(|text| &text.read_settings) {
+        let is_own = own.has(name) || settings.get(name).is_some();
+        if view.note_read_setting(name, core.account.login.first_asked) && !is_own {
+            core.account.login.names.add(name);
+            lost = Some(name);
         }
-        lost.map_or(Continue(()), |name| {
+    }
+    lost.map_or(Continue(()), |name| {
             let text = format!(
                 "the statement has not run: dynamic SQL of this session may have set {name} on a server \
                  connection that has been reset since; set it again, and it will be kept"
             );
-            Break(self.refuse(&ErrorFields::error(NodeError::SettingLost.with(text)), header))
+            Break(Stop::refuse(ErrorFields::error(NodeError::SettingLost.with(text))))
         })
-    }
 }
 
 /// The names with a dot that follow SET or `set_config` in the first bytes of `input`.

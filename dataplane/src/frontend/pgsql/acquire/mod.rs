@@ -1,11 +1,12 @@
 //! The acquire step: gets a server connection for a request, and applies the session's settings to
-//! it.
+//! it. [`connection`] decides how long the session keeps that connection. [`check`], [`unread`],
+//! [`giving_way`] and [`sequences`] own the state that keeps it longer than a request.
 
 pub(crate) mod check;
 pub(crate) mod connection;
 pub(crate) mod early;
 pub(crate) mod giving_way;
-pub(crate) mod ping;
+mod ping;
 pub(crate) mod pipelining;
 pub(crate) mod sequences;
 pub(crate) mod unread;
@@ -21,25 +22,39 @@ use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::pipelining::IsReady;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
-use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_servers::pool::{AcquireError, BriefClaim, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::Effects;
 
-use self::check::Check;
-use super::input::messages::MessageStep;
+use self::ping::needs_ping;
+use self::pipelining::prerequisite;
+use super::attached::{AttachedServer, is_in_batch};
+use super::client::ClientSide;
+use super::connection::{Connection, Tenure};
+use super::input::deadline::Deadline;
+use super::login::identity::PgsqlIdentity;
+use super::phase::{Phase, Stop};
 use super::plan::names::prefer_named;
-use super::request::{Prelude, Request};
-use super::run::Source;
-use super::send::warnings::Hiding;
-use super::{
-    AttachedServer, End, Exchange, PgsqlCore, PgsqlSession, Phase, SessionState,
-    TransactionChanges, shutdown,
-};
+use super::request::{Prelude, Request, Source};
+use super::session::{End, PgsqlCore, shutdown};
+use super::state::SessionState;
+use super::transaction::LocalTransaction;
 use crate::session::parts::may_take_idle;
-use crate::worker::session::{Interruption, NoConnection, Signal};
+use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
 
-impl PgsqlSession {
+/// The parts of a session that may change when it gets or gives back a connection.
+pub(crate) struct Acquiring<'a> {
+    pub(crate) server: &'a mut Option<Box<AttachedServer>>,
+    pub(crate) last_id: &'a mut BriefClaim<Pgsql>,
+    pub(crate) core: &'a mut PgsqlCore,
+    pub(crate) identity: &'a mut PgsqlIdentity,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) deadline: &'a mut Deadline,
+    pub(crate) entry: &'a SessionGuard,
+    pub(crate) transaction: &'a LocalTransaction,
+}
+
+impl Acquiring<'_> {
     /// Continues if the session has a connection that is ready for `request`. Otherwise the request
     /// waits for a connection, or for the commands that prepare the one already held.
     #[inline]
@@ -48,8 +63,8 @@ impl PgsqlSession {
         config: &Snapshot,
         request: &mut Request,
         source: Source<'_>,
-    ) -> ControlFlow<MessageStep> {
-        if self.is_in_batch() {
+    ) -> ControlFlow<Stop> {
+        if is_in_batch(self.server.as_deref()) {
             return Continue(());
         }
         if (self.server.as_ref()).is_some_and(|server| server.pins.has(Pin::Sequence)) {
@@ -59,13 +74,13 @@ impl PgsqlSession {
             self.resume_after_ping(request);
         }
         self.end_wait_for_question(request);
-        let needed = self.prerequisite(request, source.bytes());
+        let needed = prerequisite(self.core, self.state, request, source.bytes());
         let is_ready: IsReady<'_, Pgsql> = &|server| self.state.may_follow_on(server, needed);
         // The connection may have been borrowed for a request that has failed, or was planned anew.
-        if let Some(unfit) =
-            (self.server).take_if(|server| server.conn.is_pipelined() && !is_ready(&server.conn))
+        if let Some(unfit) = (self.server)
+            .take_if(|server| server.conn.tenure() == Tenure::Lent && !is_ready(&server.conn))
         {
-            unfit.conn.release();
+            unfit.conn.into_pooled().release();
         }
         let account = &self.core.account;
         let route = &request.route;
@@ -74,99 +89,106 @@ impl PgsqlSession {
         if self.server.is_none()
             && may_take_idle(route, attempts)
             && let wanted = account
-                .wanted(&self.entry, route, attempts)
+                .wanted(self.entry, route, attempts)
                 .or_behind(follower)
             && let Some(mut conn) =
                 (self.core.hold.take(&wanted)).or_else(|| account.pool.acquire_now(config, &wanted))
         {
             // The connection of the session's last write spares the server a DISCARD SEQUENCES.
             let stamp = conn.state.sequences;
-            if (self.state.sequences).would_discard(stamp, request, self.begin.is_some()) {
+            if (self.state.sequences).would_discard(stamp, request, self.transaction.is_deferred())
+            {
                 self.prefer_own_numbers(&mut conn);
             }
             self.attach(conn, request.effects);
         }
-        let Some(server) = &mut self.server else {
-            return Break(MessageStep::Dialogue);
+        let Some(server) = self.server.as_deref_mut() else {
+            return Break(Stop::Dialogue);
         };
         if !server.conn.has_no_pending_cancel() {
-            return Break(MessageStep::Dialogue);
+            return Break(Stop::Dialogue);
         }
         // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
-        if server.needs_ping(config, request) && self.begin.is_none() {
+        if needs_ping(server, config, request) && !self.transaction.is_deferred() {
             self.entry.log.enter(logs::Phase::Connect);
             self.send_ping(request);
-            return Break(MessageStep::Hold);
+            return Break(Stop::Hold);
         }
-        server.reset_if_foreign(&self.core);
-        if !server.is_ready(&self.state, request) {
+        server.conn.reset_if_foreign(&self.core.owner);
+        if !server.is_ready(self.state, request) {
             self.entry.log.enter(logs::Phase::Connect);
-            server.align(&self.state);
-        } else if self.begin.is_some() {
-            self.send_begin(config, request);
-        } else if !server.begin_without_foreign_numbers(self.state.sequences, request) {
+            align(&mut server.conn, self.state);
+        } else if self.transaction.is_deferred() {
+            return Break(Stop::Begin);
+        } else if !self
+            .state
+            .sequences
+            .begin_anew(&mut server.conn, &server.request, request)
+        {
             return Continue(());
         }
-        Break(MessageStep::Hold)
+        Break(Stop::Hold)
     }
 
-    /// Waits for a connection from the pool. If none comes, the waiting request fails with the
-    /// cause.
-    pub(crate) async fn await_connection(&mut self) -> Result<(), End> {
-        let config = self.config();
-        let has_said_goodbye = self.input.has_said_goodbye();
-        let input = self.input.bytes.as_deref().unwrap_or_default();
-        let needed = (self.phase.waiting()).and_then(|request| self.prerequisite(request, input));
-        let Phase::Waiting(request) = &mut self.phase else {
-            return Ok(());
-        };
-        let effects = request.effects;
+    /// Waits for a connection from the pool. If none comes, returns the error with which the waiting
+    /// request fails.
+    pub(crate) async fn await_connection(
+        &mut self,
+        client: &mut ClientSide,
+        request: &mut Request,
+    ) -> Result<Option<ErrorFields>, End> {
+        let config = self.core.config_of(Some(request));
+        let needed = prerequisite(self.core, self.state, request, client.input.bytes());
         let acquired = {
             let is_ready: IsReady<'_, Pgsql> = &|server| self.state.may_follow_on(server, needed);
-            let follower = (self.core).follower(needed.and(request.read.as_ref()), is_ready);
+            let follower = self
+                .core
+                .follower(needed.and(request.read.as_ref()), is_ready);
             let acquire = pin!(self.core.account.acquire(
-                (&self.core.ctx, &self.entry),
+                (&self.core.ctx, self.entry),
                 &config,
                 (&request.route, &request.attempts, follower),
                 &mut request.admission,
-                None,
+                None
             ));
             let acquire = self.core.unless_outdated(&config, acquire);
-            // Requests before a Terminate run even if the client is gone.
-            if has_said_goodbye {
-                Ok(acquire.await)
-            } else {
-                self.entry.watch(&mut self.link, acquire).await
+            match client.watched() {
+                Some(link) => self.entry.watch(link, acquire).await,
+                None => Ok(acquire.await),
             }
         };
         // An outdated request is planned again when its message is read next.
         let Some(acquired) = acquired.transpose() else {
-            return Ok(());
+            return Ok(None);
         };
         match acquired
             .map_err(NoConnection::from)
             .and_then(|conn| Ok(conn?))
         {
-            Ok(conn) => self.attach(conn, effects),
-            Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
+            Ok(conn) => {
+                request.route.follow_connection(conn.hostgroup());
+                self.attach(conn, request.effects);
+                Ok(None)
+            }
+            Err(NoConnection::Interrupted(Interruption::ClientGone)) => Err(End::Quiet),
             Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
-                return Err(End::Fatal(shutdown()));
+                Err(End::Fatal(shutdown()))
             }
             Err(mut error) => {
                 let cure = self.core.on_no_connection(&mut error);
+                let fields = acquire_error(&error);
                 if matches!(&error, NoConnection::Unavailable(error) if error.is_denial()) {
                     return Err(End::Fatal(ErrorFields {
                         severity: Severity::Fatal,
-                        ..acquire_error(&error)
+                        ..fields
                     }));
                 }
-                self.fail(&ErrorFields {
+                Ok(Some(ErrorFields {
                     hint: cure,
-                    ..acquire_error(&error)
-                });
+                    ..fields
+                }))
             }
         }
-        Ok(())
     }
 
     /// Takes back the connection that waits for a question about its sequences, if `request` is one.
@@ -176,7 +198,7 @@ impl PgsqlSession {
         if self.server.is_some() || !request.effects.contains(Effects::LAST_INSERT_ID) {
             return self.last_id.release();
         }
-        let wanted = (self.core.account).wanted(&self.entry, &request.route, &request.attempts);
+        let wanted = (self.core.account).wanted(self.entry, &request.route, &request.attempts);
         if let Some(conn) = self.last_id.take(&wanted) {
             self.attach(conn, request.effects);
         }
@@ -191,10 +213,7 @@ impl PgsqlSession {
 
     /// Makes `conn` the session's connection, unless it has another default encoding than the client
     /// was told. The session then needs a connection of another pool.
-    pub(crate) fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
-        if let Phase::Waiting(request) = &mut self.phase {
-            request.route.follow_connection(conn.hostgroup());
-        }
+    fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
         let sequences = self.state.sequences;
         let login = &self.core.account.login;
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
@@ -212,89 +231,70 @@ impl PgsqlSession {
         if conn.state.residue.is_foreign_to(owner) && conn.state.init_connect().is_some() {
             return conn.reset_for_others();
         }
-        if let Some(told) = self.identity.default_encoding
+        if let Some(told) = self.identity.told.default_encoding()
             && conn.state.login_encoding != Some(told)
         {
             // A reserved connection is closed, because the session would never ask for it again.
             if !conn.is_reserved() {
                 conn.release();
             }
-            return self.keep_encoding(told);
+            return self.identity.keep_encoding(
+                &mut self.core.account,
+                &mut self.state.settings,
+                told,
+            );
         }
-        if self.expects_other_strings(&conn.state) {
-            self.identity.is_welcome_guessed = true;
+        if self
+            .identity
+            .told
+            .expects_other_strings(&self.state.settings, &conn.state)
+        {
+            self.identity.told.doubt();
         }
         conn.traffic().assignments.add(1);
-        self.server = Some(Box::new(AttachedServer::new(conn, &self.core)));
+        *self.server = Some(Box::new(AttachedServer::new(conn, self.core)));
+    }
+
+    /// Follows a new verdict that has found that one of the session's statements may leave state.
+    #[cold]
+    pub(crate) fn follow_verdict(&mut self, phase: &Phase) {
+        let is_between_requests =
+            self.server.is_none() && !self.transaction.exists() && matches!(phase, Phase::Serving);
+        if !is_between_requests {
+            return;
+        }
+        self.core.note_no_connection();
+        if let Some((connection, finding)) = self.core.hold.take_suspected(self.entry.holder()) {
+            self.attach(connection, Effects::NONE);
+            if let Some(server) = self.server.as_deref_mut() {
+                server.conn.mark_if(true, &self.core.owner);
+                server.suspect(self.core, &finding.code.suspects, Some(&finding.statement));
+                server.pins.join(PinSet::of(finding.code.pin().as_slice()));
+                server.note_found_pins(self.core);
+            }
+        }
     }
 }
 
-impl AttachedServer {
-    /// A connection on which the session has done nothing yet.
-    #[inline]
-    pub(crate) fn new(conn: PooledConnection<Pgsql>, core: &PgsqlCore) -> Self {
-        Self {
-            conn,
-            rest: None,
-            hides_rest: false,
-            withheld: Vec::new(),
-            output: None,
-            chunks: core.ctx.chunks().clone(),
-            request: Request::default(),
-            exchange: Exchange::Plain,
-            early: None,
-            cancellation: None,
-            awaits_write: false,
-            lacks_proof: false,
-            has_lowered_level: false,
-            hiding: Hiding::No,
-            is_confirming: false,
-            pins: PinSet::default(),
-            tickets: Default::default(),
-            unread: Default::default(),
-            check: Check::default(),
-            has_mirrored: false,
-            listens: None,
-            delivery: None,
-            transaction: TransactionChanges::default(),
-        }
-    }
-
-    /// Whether `request` can be sent without internal commands before it. A failed transaction
-    /// counts as ready, because it runs neither the proxy's commands nor the client's.
-    pub(crate) fn is_ready(&self, state: &SessionState, request: &Request) -> bool {
-        // SET TRANSACTION must come before any query of the transaction, the proxy's included.
-        let sets_transaction = || {
-            self.conn.status == TransactionStatus::InTransaction
-                && request.class == StatementClass::Set
-                && request.effects == Effects::TRANSACTION_SETTING
-        };
-        state.settings == self.conn.state.settings
-            && state.made_names.is_within(&self.conn.state.names)
-            || self.conn.status == TransactionStatus::Failed
-            || sets_transaction()
-    }
-
-    /// Sends the commands that give the connection the session's settings and custom setting names.
-    #[cold]
-    fn align(&mut self, session: &SessionState) {
-        let settings = session.settings.clone();
-        let state = &mut self.conn.state;
-        let unknown = session
-            .made_names
-            .iter()
-            .filter(|name| !state.names.has(name));
-        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
-        steps.extend(state.steps_to(&settings));
-        let mut commands = Vec::with_capacity(256);
-        state.encode_steps(&mut commands, &steps);
-        state.has_other_literals |= steps.iter().any(|(name, _)| affects_literals(name));
-        state.names.add_all(&session.made_names);
-        settings.names().for_each(|name| state.names.add(name));
-        self.send_internal_command(OnSuccess::Align(settings), |out| {
-            out.extend_from_slice(&commands)
-        });
-    }
+/// Sends the commands that give the connection the session's settings and custom setting names.
+#[cold]
+fn align(conn: &mut Connection, session: &SessionState) {
+    let settings = session.settings.clone();
+    let state = &mut conn.state;
+    let unknown = session
+        .made_names
+        .iter()
+        .filter(|name| !state.names.has(name));
+    let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+    steps.extend(state.steps_to(&settings));
+    let mut commands = Vec::with_capacity(256);
+    state.encode_steps(&mut commands, &steps);
+    state.has_other_literals |= steps.iter().any(|(name, _)| affects_literals(name));
+    state.names.add_all(&session.made_names);
+    settings.names().for_each(|name| state.names.add(name));
+    conn.send_internal_command(OnSuccess::Align(settings), |out| {
+        out.extend_from_slice(&commands)
+    });
 }
 
 /// The error for a request that gets no connection. The detail has the cause.

@@ -11,35 +11,26 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::Effects;
 
-use crate::frontend::pgsql::attached::required;
-use crate::frontend::pgsql::input::deadline::Deadline;
+use super::Acquiring;
+use crate::frontend::pgsql::attached::{AttachedServer, required};
 use crate::frontend::pgsql::request::{Prelude, Request};
-use crate::frontend::pgsql::{AttachedServer, PgsqlSession};
 use crate::session::parts::is_silent_writer;
 
-impl AttachedServer {
-    /// Whether `request` must wait for the answer to a ping.
-    #[inline]
-    pub(crate) fn needs_ping(&self, config: &Snapshot, request: &Request) -> bool {
-        let needs_this_connection = || {
-            let reads_sequence =
-                self.pins.has(Pin::Sequence) && request.effects.contains(Effects::LAST_INSERT_ID);
-            self.conn.status != TransactionStatus::Idle || self.pins.has_state() || reads_sequence
-        };
-        request.retry_after != Some(Failure::Lost)
-            && request.prelude != Prelude::Pinged
-            && !needs_this_connection()
-            && is_silent_writer(&config.pgsql, &self.conn)
-    }
-
-    /// Whether the server owes the answer to a ping. Nothing is sent behind a ping.
-    pub(crate) fn is_pinging(&self) -> bool {
-        let head = self.conn.due.head();
-        head.is_some_and(|head| matches!(head.on_success, OnSuccess::Ping))
-    }
+/// Whether `request` must wait for the answer to a ping.
+#[inline]
+pub(crate) fn needs_ping(server: &AttachedServer, config: &Snapshot, request: &Request) -> bool {
+    let needs_this_connection = || {
+        let reads_sequence =
+            server.pins.has(Pin::Sequence) && request.effects.contains(Effects::LAST_INSERT_ID);
+        server.conn.status != TransactionStatus::Idle || server.pins.has_state() || reads_sequence
+    };
+    request.retry_after != Some(Failure::Lost)
+        && request.prelude != Prelude::Pinged
+        && !needs_this_connection()
+        && is_silent_writer(&config.pgsql, &server.conn)
 }
 
-impl PgsqlSession {
+impl Acquiring<'_> {
     /// Pings the session's connection for `request`.
     #[cold]
     pub(crate) fn send_ping(&mut self, request: &mut Request) {
@@ -48,8 +39,10 @@ impl PgsqlSession {
         self.core.stats().pinged.add(1);
         // The session's timer takes its limit from the connection's request.
         (server.request.attempts).set_timeout(request.attempts.timeout());
-        self.deadline = Deadline::New;
-        server.send_internal_command(OnSuccess::Ping, frontend::sync);
+        self.deadline.restart();
+        server
+            .conn
+            .send_internal_command(OnSuccess::Ping, frontend::sync);
     }
 
     /// Resumes a request that has pinged. Gives the connection back if the request may no longer
@@ -60,17 +53,11 @@ impl PgsqlSession {
             server.is_idle() && !server.is_kept() && self.core.must_move_after_ping(&server.conn)
         };
         if let Some(server) = self.server.take_if(must_move) {
-            self.core.release(server.conn);
+            self.core.release(server.conn.into_pooled());
         }
         if self.server.is_none() {
             request.prelude = Prelude::Nothing;
         }
-    }
-
-    /// Whether the waiting request has sent a ping that is not answered yet.
-    pub(crate) fn awaits_ping(&self) -> bool {
-        self.phase.waiting().is_some()
-            && (self.server.as_deref()).is_some_and(AttachedServer::is_pinging)
     }
 
     /// Closes the connection whose ping a failed request has left unanswered, so that the client's
@@ -78,6 +65,6 @@ impl PgsqlSession {
     /// may have state that no pin shows.
     pub(crate) fn abandon_ping(&mut self) {
         self.server
-            .take_if(|server| server.is_pinging() && !server.conn.is_reserved());
+            .take_if(|server| server.conn.is_pinging() && !server.conn.is_reserved());
     }
 }

@@ -6,7 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumsql_io::driver;
+use quorumsql_io::{Link, driver};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{
     Expects, OnSuccess, PendingResponse, PendingResponses,
@@ -17,23 +18,25 @@ use quorumsql_servers::pool::pipelining::{Answer, MAX_REQUEST, QueuedRead};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::CatalogSource;
 
-use crate::frontend::drive::{Next, Session as _, SessionEvent};
-use crate::frontend::pgsql::failure::retry::Replay;
-use crate::frontend::pgsql::input::deadline::Deadline;
-use crate::frontend::pgsql::plan::cache::Execution;
+use super::Acquiring;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::connection::Tenure;
+use crate::frontend::pgsql::exchange::{Exchange, Replay};
+use crate::frontend::pgsql::phase::Phase;
+use crate::frontend::pgsql::plan::cache::WholeBatch;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, End, Exchange, PgsqlSession, Phase, SessionState};
-use crate::session::parts::{PIPELINE_DISCARD_LIMIT, count_pipelined};
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::state::SessionState;
+use crate::session::parts::PIPELINE_DISCARD_LIMIT;
 use crate::worker::WorkerContext;
-use crate::worker::session::Signal;
 
 /// The time in which a server ends a cancelled read, and begins the next.
 const CANCEL_PAUSE: Duration = Duration::from_millis(20);
 
 /// A request that waits for its answer in a pipeline.
 pub(crate) struct QueuedRequest {
-    pub(crate) place: QueuedRead<Pgsql>,
-    pub(crate) request: Request,
+    place: QueuedRead<Pgsql>,
+    request: Request,
     replay: Replay,
     due: PendingResponses,
 }
@@ -61,54 +64,60 @@ impl SessionState {
     }
 }
 
-impl PgsqlSession {
-    /// The prerequisite of `request`, with which `input` begins if it is a batch. `None` if the
-    /// request cannot follow others.
-    #[inline]
-    pub(crate) fn prerequisite(&self, request: &Request, input: &[u8]) -> Option<Prerequisite> {
-        if request.read.is_none() || !self.core.account.pool.is_pipelining() {
-            return None;
-        }
-        if request.text.is_some() {
-            let length = request.rewritten.as_ref().map_or(0, |sql| sql.len());
-            return (length.max(input.len()) <= MAX_REQUEST).then_some(Prerequisite::Nothing);
-        }
-        let batch = Execution::read(input).filter(|batch| batch.length <= MAX_REQUEST)?;
-        // The check of a quote is a statement of its own.
-        (request.evaluated.as_ref()).filter(|text| !text.has_escaped_quote)?;
-        if batch.parses {
-            return Some(Prerequisite::Nothing);
-        }
-        let parsed = self
-            .state
-            .statements
-            .get(batch.statement)?
-            .parsed
-            .as_ref()?;
-        let is_shared =
-            !parsed.is_private && self.state.settings.reads_literals_as(&parsed.settings);
-        is_shared.then_some(Prerequisite::Statement(parsed.id))
-    }
+/// A lent connection was not idle at the end of its loan. Its next bytes may be another session's,
+/// so it counts as lost.
+#[must_use]
+pub(crate) struct BrokenLoan;
 
-    /// Takes `request` out of pipelining, unless it is a lone read that is proven to have no effect,
-    /// and the session has no state.
+/// The prerequisite of `request`, with which `input` begins if it is a batch. `None` if the
+/// request cannot follow others.
+#[inline]
+pub(crate) fn prerequisite(
+    core: &PgsqlCore,
+    state: &SessionState,
+    request: &Request,
+    input: &[u8],
+) -> Option<Prerequisite> {
+    if request.read.is_none() || !core.account.pool.is_pipelining() {
+        return None;
+    }
+    if request.text.is_some() {
+        let length = request.rewritten.as_ref().map_or(0, |sql| sql.len());
+        return (length.max(input.len()) <= MAX_REQUEST).then_some(Prerequisite::Nothing);
+    }
+    let batch = WholeBatch::read(input).filter(|batch| batch.length <= MAX_REQUEST)?;
+    // The check of a quote is a statement of its own.
+    (request.evaluated.as_ref()).filter(|text| !text.has_escaped_quote)?;
+    if batch.parses {
+        return Some(Prerequisite::Nothing);
+    }
+    let parsed = state.statements.get(batch.statement)?.parsed.as_ref()?;
+    let is_shared = !parsed.is_private && state.settings.reads_literals_as(&parsed.settings);
+    is_shared.then_some(Prerequisite::Statement(parsed.id))
+}
+
+impl Acquiring<'_> {
+    /// Takes `request` out of pipelining, unless it is a lone, repeatable read that is
+    /// [stateless](Request::is_stateless) outside a transaction.
     #[inline]
-    pub(crate) fn judge_for_pipeline(&self, config: &Snapshot, request: &mut Request) {
+    pub(crate) fn judge_for_pipeline(
+        &self,
+        config: &Snapshot,
+        client: &Link,
+        request: &mut Request,
+    ) {
+        let server = self.server.as_deref();
         let verdict = &request.verdict;
-        let is_plain = verdict.texts().count() == 1
-            && request.effects.is_empty()
+        let is_lone_read = verdict.texts().count() == 1
             && request.retry_after == Some(Failure::Lost)
-            && !request.only_prepares()
-            && verdict.source == CatalogSource::Read
-            && !verdict.may_leave_state()
-            && !verdict.needs_reset;
-        let is_free = |server: &AttachedServer| server.is_idle() && !server.is_kept();
-        let is_stateless = self.server.as_deref().is_none_or(is_free)
-            && self.begin.is_none()
-            && !self.identity.is_welcome_guessed;
-        if is_plain && is_stateless {
+            && !request.only_prepares();
+        let is_judged = verdict.source == CatalogSource::Read && !self.identity.told.is_guessed();
+        let is_alone =
+            server.is_none_or(AttachedServer::is_idle) && !self.transaction.is_deferred();
+        if is_lone_read && is_judged && is_alone && request.is_stateless(server) {
             let plan = (config, &request.attempts);
-            (self.core).confirm_plain(&mut request.read, plan, verdict.basis, &self.link);
+            self.core
+                .confirm_plain(&mut request.read, plan, verdict.basis, client);
         } else {
             request.read = None;
         }
@@ -119,27 +128,29 @@ impl PgsqlSession {
     pub(crate) fn may_enter_pipeline(&self) -> bool {
         let is_pipelining = self.core.account.pool.is_pipelining();
         self.server.as_ref().map_or(is_pipelining, |server| {
-            server.conn.is_pipelined() || is_pipelining && server.conn.due.is_idle()
+            server.conn.tenure() == Tenure::Lent || is_pipelining && server.conn.due.is_idle()
         })
     }
 
-    /// Moves a read that has just been sent into a pipeline, if one is wanted. Returns `false` if a
-    /// borrowed connection had to be given up, and the session must go on without it.
+    /// Moves a read that has just been sent into a pipeline, if one is wanted. A loan ends either way.
     #[inline(never)]
-    pub(crate) fn enter_pipeline(&mut self) -> Result<bool, End> {
+    pub(crate) fn enter_pipeline(&mut self, phase: &mut Phase) -> Result<(), BrokenLoan> {
         let Some(server) = self.server.as_deref() else {
             // The proxy has answered the messages itself, or their request still waits.
-            return Ok(true);
+            return Ok(());
         };
         let is_wanted = (server.request.read).is_some_and(|read| server.conn.may_enqueue(&read));
-        let is_short = matches!(&server.exchange, Exchange::Repeatable(replay) if replay.sent.len() <= 2 * MAX_REQUEST);
-        let is_alone = server.early.is_none() && server.pins.is_empty();
+        let is_short = match &server.exchange {
+            Exchange::Repeatable(replay) => replay.sent.len() <= 2 * MAX_REQUEST,
+            _ => false,
+        };
+        let is_alone = !server.answer.is_early() && server.pins.is_empty();
         let parts = (is_wanted && is_short && is_alone).then(|| server.conn.due.plain_parts());
-        let (Some(Some(parts)), Phase::Serving) = (parts, &self.phase) else {
-            return self.return_borrowed();
+        let (Some(Some(parts)), Phase::Serving) = (parts, &*phase) else {
+            return self.end_loan();
         };
         let Some(AttachedServer {
-            mut conn,
+            conn,
             mut request,
             exchange: Exchange::Repeatable(replay),
             ..
@@ -147,88 +158,76 @@ impl PgsqlSession {
         else {
             unreachable!("the request is repeatable");
         };
+        let mut conn = conn.into_pooled();
         let read = request.read.take().expect("the read is wanted");
         let due = std::mem::take(&mut conn.due);
-        self.phase = Phase::Queued(Box::new(QueuedRequest {
+        *phase = Phase::Queued(Box::new(QueuedRequest {
             place: conn.enqueue(read, replay.sent.len(), parts),
             request,
             replay,
             due,
         }));
-        Ok(true)
+        Ok(())
     }
 
-    /// Ends the loan of a pipeline's connection. Returns `false` if the connection was not idle: its
-    /// next bytes may then be another session's, so it counts as lost.
-    fn return_borrowed(&mut self) -> Result<bool, End> {
-        let Some(mut server) = self.server.take_if(|server| server.conn.is_pipelined()) else {
-            return Ok(true);
+    /// Gives a lent connection back to its pipeline. After an error, the session still holds it.
+    pub(crate) fn end_loan(&mut self) -> Result<(), BrokenLoan> {
+        let Some(mut server) = self
+            .server
+            .take_if(|server| server.conn.tenure() == Tenure::Lent)
+        else {
+            return Ok(());
         };
         if server.is_idle() && !server.is_kept() {
             // Other sessions' reads may have replaced the unnamed statement since.
             server.conn.state.prepared.unnamed = 0;
-            self.core.release(server.conn);
-            return Ok(true);
+            self.core.release(server.conn.into_pooled());
+            return Ok(());
         }
         server.request.read = None;
-        self.server = Some(server);
-        self.lose("the statement cannot go on behind other sessions' reads".into())?;
-        Ok(false)
+        *self.server = Some(server);
+        Err(BrokenLoan)
+    }
+}
+
+impl QueuedRequest {
+    #[inline]
+    pub(crate) fn place(&self) -> &QueuedRead<Pgsql> {
+        &self.place
     }
 
-    /// Handles an event of a session whose read waits in a pipeline.
-    #[inline(never)]
-    pub(crate) fn on_queued_event(&mut self, event: SessionEvent) -> Next {
-        if let SessionEvent::Client | SessionEvent::Sent | SessionEvent::Signal(Signal::Stalled) =
-            event
-        {
-            return Next::Wait;
-        }
-        let Phase::Queued(queued) = std::mem::take(&mut self.phase) else {
-            unreachable!("the read is queued");
-        };
-        let is_due = matches!(event, SessionEvent::Pipeline);
-        if let Some(answer) = is_due.then(|| queued.place.take_answer()).flatten() {
-            let outcome = self.relay_queued(*queued, answer);
-            return self.go_on(outcome);
-        }
-        self.leave_pipeline(*queued);
-        match event {
-            SessionEvent::Pipeline | SessionEvent::Deadline => self.go_on(Ok(())),
-            // A cancel request, for example, now meets a request that is not sent yet.
-            _ => self.on_event(event),
-        }
+    pub(crate) fn request(&self) -> &Request {
+        &self.request
     }
 
-    fn relay_queued(&mut self, queued: QueuedRequest, answer: Answer<Pgsql>) -> Result<(), End> {
-        let is_counted = (queued.request.config.as_ref())
-            .is_some_and(|config| config.pgsql.variables.query_digests);
-        let counted = (queued.due.running()).filter(|_| answer.has_followed && is_counted);
-        let counted = counted.map(Rc::clone);
+    /// The statement, if its digest is to count it as pipelined.
+    pub(crate) fn counted(&self, answer: &Answer<Pgsql>) -> Option<Rc<KnownStatement>> {
+        let config = self.request.config.as_ref()?;
+        let is_counted = answer.has_followed && config.pgsql.variables.query_digests;
+        self.due.running().filter(|_| is_counted).map(Rc::clone)
+    }
+
+    /// The lent connection as if the request had been sent there alone, and `answer` had just arrived.
+    pub(crate) fn resume(self, answer: Answer<Pgsql>, core: &PgsqlCore) -> Box<AttachedServer> {
         let mut conn = answer.connection;
-        conn.due = queued.due;
-        self.server = Some(Box::new(AttachedServer {
+        conn.due = self.due;
+        Box::new(AttachedServer {
             rest: Some(answer.bytes),
-            request: queued.request,
-            exchange: Exchange::Repeatable(queued.replay),
-            ..AttachedServer::new(conn, &self.core)
-        }));
-        self.on_server()?;
-        if self.server.as_deref().is_some_and(AttachedServer::is_idle) {
-            counted.inspect(|facts| count_pipelined(facts));
-        }
-        self.return_borrowed().map(drop)
+            request: self.request,
+            exchange: Exchange::Repeatable(self.replay),
+            ..AttachedServer::new(conn, core)
+        })
     }
 
-    /// Gives up the answer, and lets the request wait for a connection of its own.
+    /// Gives up the answer, and returns what the request needs to run again.
     #[cold]
-    fn leave_pipeline(&mut self, queued: QueuedRequest) {
-        let QueuedRequest {
+    pub(crate) fn leave(self, core: &PgsqlCore) -> (Request, Replay) {
+        let Self {
             place,
             mut request,
             replay,
             ..
-        } = queued;
+        } = self;
         request.waited += place.age();
         if let Some((mut conn, unanswered)) = place.leave() {
             // The entry keeps the connection from being reused unless all answers are skipped.
@@ -237,7 +236,7 @@ impl PgsqlSession {
                 OnSuccess::Nothing,
             ));
             let terms = (unanswered.basis, PIPELINE_DISCARD_LIMIT);
-            let stop = cancel_reads(Rc::clone(&self.core.ctx), unanswered.count());
+            let stop = cancel_reads(Rc::clone(&core.ctx), unanswered.count());
             let skip = async |conn: &mut PooledConnection<Pgsql>| {
                 let is_clean = unanswered.skip(conn).await;
                 if is_clean {
@@ -246,11 +245,9 @@ impl PgsqlSession {
                 }
                 is_clean
             };
-            self.core.discard_answers(conn, terms, skip, stop);
+            core.discard_answers(conn, terms, skip, stop);
         }
-        self.rewind_input(&mut request, replay);
-        self.deadline = Deadline::New;
-        self.phase.keep(request);
+        (request, replay)
     }
 }
 

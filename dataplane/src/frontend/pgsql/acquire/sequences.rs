@@ -18,17 +18,17 @@ use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::SequenceUse;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use crate::frontend::pgsql::AttachedServer;
-use crate::frontend::pgsql::observe::mirror::raises_isolation;
+use crate::frontend::pgsql::changes::raises_isolation;
+use crate::frontend::pgsql::connection::Connection;
 use crate::frontend::pgsql::plan::begin::plain_end;
-use crate::frontend::pgsql::request::{Opening, Request};
+use crate::frontend::pgsql::request::{Opening, Request, uses_sequences};
 use crate::session::parts::last_id::{Question, WriteId, Writes};
 
 const DISCARD: &str = "DISCARD SEQUENCES";
@@ -48,7 +48,7 @@ pub(crate) struct Sequences {
     /// statements after each write.
     are_read: bool,
     /// The session has asked since its last write that keeps the connection.
-    pub(crate) is_answered: bool,
+    is_answered: bool,
     /// The number of further statements for which the session keeps that connection.
     pinned_for: u16,
     /// The session's last write outside a transaction that has not returned its numbers.
@@ -112,6 +112,204 @@ impl Sequences {
         self.are_foreign(stamp)
             && (has_deferred_begin || request.begins() || request.uses_sequences())
     }
+
+    pub(crate) fn is_answered(self) -> bool {
+        self.is_answered
+    }
+
+    /// Discards the connection's values unless they are the session's latest. Returns whether it
+    /// has sent the discard.
+    pub(crate) fn discard_foreign(self, conn: &mut Connection, precedes_query: bool) -> bool {
+        let discards = self.are_foreign(conn.state.sequences);
+        if discards {
+            conn.state.sequences = 0;
+            // One message costs the server less than six. It closes the unnamed statement and portal,
+            // but so does the client's own Query.
+            if precedes_query {
+                conn.send_question(OnSuccess::Nothing, DISCARD);
+            } else {
+                conn.send_own_statement(DISCARD);
+            }
+        }
+        discards
+    }
+
+    /// Prepares a transaction that has had only its BEGIN for a `first` statement that expects it
+    /// to have no snapshot, such as SET TRANSACTION. The DISCARD takes one, so the transaction
+    /// begins anew. Returns whether the statement must wait for that.
+    #[inline]
+    pub(crate) fn begin_anew(self, conn: &mut Connection, last: &Request, first: &Request) -> bool {
+        let begins_anew = has_empty_transaction(conn, last)
+            && !first.takes_snapshot()
+            && !can_discard_after(conn, first)
+            && !first.only_ends()
+            && !self.spares_discard(first)
+            && self.discard_foreign(conn, first.text.is_some());
+        if begins_anew {
+            conn.send_own_statement("COMMIT AND CHAIN");
+        }
+        begins_anew
+    }
+
+    /// Prepares the connection for a new request: discards foreign values if the request may see
+    /// them, and stamps the connection if the request may take a number.
+    pub(crate) fn begin_request(
+        &mut self,
+        conn: &mut Connection,
+        pins: &mut PinSet,
+        config: &Snapshot,
+        (writes, key): (&RefCell<Writes>, u64),
+        last: &Request,
+        request: &mut Request,
+        has_deferred_begin: bool,
+    ) {
+        if pins.has(Pin::Sequence) {
+            self.pinned_for = self.pinned_for.saturating_sub(1);
+            if self.pinned_for == 0 {
+                pins.remove(Pin::Sequence);
+            }
+        }
+        let uses_sequences = request.uses_sequences();
+        let is_empty = has_empty_transaction(conn, last);
+        if request.begins() {
+            let follows_nothing = is_empty || conn.status == TransactionStatus::Idle;
+            request.opening = if request.only_begins() && follows_nothing {
+                Opening::EmptyTransaction
+            } else {
+                Opening::Begin
+            };
+        }
+        let is_first_work = is_empty && !request.only_ends() && !can_discard_after(conn, request);
+        match conn.status {
+            _ if self.spares_discard(request) => {}
+            TransactionStatus::Idle if uses_sequences || request.begins() => {
+                // The client before may still ask for its number, so an empty transaction leaves
+                // it.
+                let can_wait = !has_deferred_begin && can_discard_after(conn, request);
+                if !can_wait {
+                    self.discard_foreign(conn, request.text.is_some());
+                }
+            }
+            TransactionStatus::InTransaction if uses_sequences || is_first_work => {
+                self.discard_foreign(conn, request.text.is_some());
+            }
+            TransactionStatus::Failed
+                if uses_sequences && self.are_foreign(conn.state.sequences) =>
+            {
+                request.fail_if_it_may_read();
+            }
+            _ => {}
+        }
+        if !uses_sequences {
+            return;
+        }
+        let reads = request.effects.contains(Effects::LAST_INSERT_ID);
+        self.are_read |= reads;
+        self.is_answered |= reads && !request.only_prepares();
+        // A statement that reads a last value may also take a number, by a column's default.
+        self.restamp(&mut conn.state.sequences);
+        let delay = config
+            .variables(Protocol::Pgsql)
+            .auto_increment_delay_multiplex;
+        let is_alone =
+            conn.status == TransactionStatus::Idle && !request.begins() && !has_deferred_begin;
+        let write = (request.verdict.texts().filter(|text| text.hides_ids).last())
+            .filter(|_| is_alone && !request.only_prepares() && !self.spares_discard(request))
+            .map(|text| WriteId::of(key, text.digest));
+        let question = self.learn(&mut writes.borrow_mut(), reads, write);
+        let may_keep = delay > 0
+            && self.are_at(conn.state.sequences)
+            && request.multiplex != Some(Multiplex::AssumeStateless);
+        // A driver may prepare the question in a request of its own.
+        let is_question_due = question == Question::Possible || reads && request.only_prepares();
+        request.awaits_question = may_keep && is_alone && is_question_due;
+        let is_asked_for = self.are_read && !reads || question == Question::Likely;
+        let is_named =
+            request.effects.contains(Effects::NEXTVAL) && conn.status == TransactionStatus::Idle;
+        if (is_asked_for || is_named) && may_keep {
+            pins.add(Pin::Sequence);
+            self.is_answered = false;
+            self.pinned_for = delay.try_into().unwrap_or(u16::MAX);
+        }
+    }
+
+    /// Like [`Self::begin_request`], for a further statement of an open batch. That statement may
+    /// have arrived after the batch was judged, or follow the ROLLBACK of a failed transaction.
+    #[inline]
+    pub(crate) fn continue_with_text(
+        &mut self,
+        conn: &mut Connection,
+        batch: &mut Request,
+        text: &Rc<KnownStatement>,
+    ) {
+        let is_prepared_for = || {
+            conn.status != TransactionStatus::Failed
+                && (batch.verdict.texts()).any(|known| Rc::ptr_eq(known, text))
+        };
+        if !self.are_at(conn.state.sequences)
+            && uses_sequences(text.class, text.effects)
+            && !is_prepared_for()
+        {
+            self.discard_in_batch(conn, batch);
+        }
+    }
+
+    /// Like [`Self::begin_request`], for a Query that ends an open batch.
+    #[cold]
+    pub(crate) fn continue_with_query(
+        &mut self,
+        conn: &mut Connection,
+        batch: &mut Request,
+        query: &mut Request,
+    ) {
+        if !query.uses_sequences() {
+            return;
+        }
+        let is_foreign = self.are_foreign(conn.state.sequences);
+        if is_foreign && conn.status == TransactionStatus::Failed {
+            self.restamp(&mut conn.state.sequences);
+            query.fail_if_it_may_read();
+        } else {
+            self.discard_in_batch(conn, batch);
+        }
+    }
+
+    /// Discards foreign values as a part of the client's batch. An earlier error makes the server
+    /// skip the discard, together with the client's statements, so the connection stays [`MIXED`].
+    #[cold]
+    fn discard_in_batch(&mut self, conn: &mut Connection, batch: &mut Request) {
+        self.restamp(&mut conn.state.sequences);
+        if self.are_at(conn.state.sequences)
+            || std::mem::replace(&mut batch.has_discarded_sequences, true)
+        {
+            return;
+        }
+        let name = conn.parse(0, DISCARD.as_bytes(), b"");
+        conn.write(|out| {
+            frontend::bind(out, &name, &name, &[0; 6]);
+            frontend::execute(out, &name, 0);
+            frontend::close(out, Target::Portal, &name);
+        });
+        for expects in [Expects::Bind, Expects::Execute, Expects::Close] {
+            conn.due
+                .push(PendingResponse::own(expects, OnSuccess::Nothing));
+        }
+    }
+}
+
+/// Whether the open transaction has had only BEGINs. A BEGIN within a transaction just gets a
+/// warning, so the last request alone does not tell.
+fn has_empty_transaction(conn: &Connection, last: &Request) -> bool {
+    // Further statements may have joined the BEGIN's batch.
+    let had_only_begins = last.opening == Opening::EmptyTransaction && last.only_begins();
+    conn.status == TransactionStatus::InTransaction && had_only_begins
+}
+
+/// Whether `request` is a BEGIN after which the discard can still run. dbt sends each BEGIN twice.
+fn can_discard_after(conn: &Connection, request: &Request) -> bool {
+    request.only_begins()
+        && !request.text.as_deref().is_some_and(raises_isolation)
+        && conn.state.reported(SINCE_VERSION_14).is_some()
 }
 
 impl Request {
@@ -121,12 +319,6 @@ impl Request {
 
     fn only_ends(&self) -> bool {
         self.text.as_deref().and_then(plain_end).is_some()
-    }
-
-    /// Whether the request's texts may take a number, or read a last value.
-    #[inline]
-    pub(crate) fn may_use_sequences(&self) -> bool {
-        uses_sequences(self.class, self.effects)
     }
 
     /// Whether the request or its stored code may take a number, or read a last value.
@@ -151,211 +343,5 @@ impl Request {
             |text: &Rc<KnownStatement>| matches!(&*text.verb(), "CREATE" | "ALTER" | "DROP");
         matches!(self.class, Read | LockingRead | Write)
             || self.class == Ddl && self.verdict.texts().next().is_some_and(defines)
-    }
-}
-
-#[inline]
-fn uses_sequences(class: StatementClass, effects: Effects) -> bool {
-    use StatementClass::{Empty, LockingRead, Neutral, Read, Set, Transaction};
-    const LOOKS: Effects = Effects::CALLS_UNKNOWN
-        .with(Effects::NEXTVAL)
-        .with(Effects::LAST_INSERT_ID)
-        .with(Effects::EXECUTE_TEXT);
-    effects.intersects(LOOKS)
-        || !matches!(
-            class,
-            Read | LockingRead | Neutral | Set | Empty | Transaction(_)
-        )
-}
-
-impl AttachedServer {
-    /// Discards the connection's values unless they are the session's latest. Returns whether it
-    /// has sent the discard.
-    pub(crate) fn discard_foreign_numbers(&mut self, own: Sequences, precedes_query: bool) -> bool {
-        let discards = own.are_foreign(self.conn.state.sequences);
-        if discards {
-            self.conn.state.sequences = 0;
-            // One message costs the server less than six. It closes the unnamed statement and portal,
-            // but so does the client's own Query.
-            if precedes_query {
-                self.send_question(OnSuccess::Nothing, DISCARD);
-            } else {
-                self.send_own_statement(DISCARD);
-            }
-        }
-        discards
-    }
-
-    /// Whether the open transaction has had only BEGINs. A BEGIN within a transaction just gets a
-    /// warning, so the last request alone does not tell.
-    fn has_empty_transaction(&self) -> bool {
-        // Further statements may have joined the BEGIN's batch.
-        let had_only_begins =
-            self.request.opening == Opening::EmptyTransaction && self.request.only_begins();
-        self.conn.status == TransactionStatus::InTransaction && had_only_begins
-    }
-
-    /// Whether `request` is a BEGIN after which the discard can still run. dbt sends each BEGIN twice.
-    fn can_discard_after(&self, request: &Request) -> bool {
-        request.only_begins()
-            && !request.text.as_deref().is_some_and(raises_isolation)
-            && self.conn.state.reported(SINCE_VERSION_14).is_some()
-    }
-
-    /// Prepares a transaction that has had only its BEGIN for a `first` statement that expects it
-    /// to have no snapshot, such as SET TRANSACTION. The DISCARD takes one, so the transaction
-    /// begins anew. `true` = the statement waits for that.
-    #[inline]
-    pub(crate) fn begin_without_foreign_numbers(
-        &mut self,
-        own: Sequences,
-        first: &Request,
-    ) -> bool {
-        let begins_anew = self.has_empty_transaction()
-            && !first.takes_snapshot()
-            && !self.can_discard_after(first)
-            && !first.only_ends()
-            && !own.spares_discard(first)
-            && self.discard_foreign_numbers(own, first.text.is_some());
-        if begins_anew {
-            self.send_own_statement("COMMIT AND CHAIN");
-        }
-        begins_anew
-    }
-
-    /// Prepares the connection for a new request: discards foreign values if the request may see
-    /// them, and stamps the connection if the request may take a number.
-    pub(crate) fn begin_sequences(
-        &mut self,
-        own: &mut Sequences,
-        config: &Snapshot,
-        (writes, key): (&RefCell<Writes>, u64),
-        request: &mut Request,
-        has_deferred_begin: bool,
-    ) {
-        if self.pins.has(Pin::Sequence) {
-            own.pinned_for = own.pinned_for.saturating_sub(1);
-            if own.pinned_for == 0 {
-                self.pins.remove(Pin::Sequence);
-            }
-        }
-        let uses_sequences = request.uses_sequences();
-        let is_empty = self.has_empty_transaction();
-        if request.begins() {
-            let follows_nothing = is_empty || self.conn.status == TransactionStatus::Idle;
-            request.opening = if request.only_begins() && follows_nothing {
-                Opening::EmptyTransaction
-            } else {
-                Opening::Begin
-            };
-        }
-        let is_first_work = is_empty && !request.only_ends() && !self.can_discard_after(request);
-        match self.conn.status {
-            _ if own.spares_discard(request) => {}
-            TransactionStatus::Idle if uses_sequences || request.begins() => {
-                // The client before may still ask for its number, so an empty transaction leaves
-                // it.
-                let can_wait = !has_deferred_begin && self.can_discard_after(request);
-                if !can_wait {
-                    self.discard_foreign_numbers(*own, request.text.is_some());
-                }
-            }
-            TransactionStatus::InTransaction if uses_sequences || is_first_work => {
-                self.discard_foreign_numbers(*own, request.text.is_some());
-            }
-            TransactionStatus::Failed
-                if uses_sequences && own.are_foreign(self.conn.state.sequences) =>
-            {
-                request.fail_if_it_may_read();
-            }
-            _ => {}
-        }
-        if !uses_sequences {
-            return;
-        }
-        let reads = request.effects.contains(Effects::LAST_INSERT_ID);
-        own.are_read |= reads;
-        own.is_answered |= reads && !request.only_prepares();
-        // A statement that reads a last value may also take a number, by a column's default.
-        own.restamp(&mut self.conn.state.sequences);
-        let delay = config
-            .variables(Protocol::Pgsql)
-            .auto_increment_delay_multiplex;
-        let is_alone =
-            self.conn.status == TransactionStatus::Idle && !request.begins() && !has_deferred_begin;
-        let write = (request.verdict.texts().filter(|text| text.hides_ids).last())
-            .filter(|_| is_alone && !request.only_prepares() && !own.spares_discard(request))
-            .map(|text| WriteId::of(key, text.digest));
-        let question = own.learn(&mut writes.borrow_mut(), reads, write);
-        let may_keep = delay > 0
-            && own.are_at(self.conn.state.sequences)
-            && request.multiplex != Some(Multiplex::AssumeStateless);
-        // A driver may prepare the question in a request of its own.
-        let is_question_due = question == Question::Possible || reads && request.only_prepares();
-        request.awaits_question = may_keep && is_alone && is_question_due;
-        let is_asked_for = own.are_read && !reads || question == Question::Likely;
-        let is_named = request.effects.contains(Effects::NEXTVAL)
-            && self.conn.status == TransactionStatus::Idle;
-        if (is_asked_for || is_named) && may_keep {
-            self.pins.add(Pin::Sequence);
-            own.is_answered = false;
-            own.pinned_for = delay.try_into().unwrap_or(u16::MAX);
-        }
-    }
-
-    /// Like [`Self::begin_sequences`], for a further statement of an open batch. That statement may
-    /// have arrived after the batch was judged, or follow the ROLLBACK of a failed transaction.
-    #[inline]
-    pub(crate) fn continue_sequences(&mut self, own: &mut Sequences, text: &Rc<KnownStatement>) {
-        let is_prepared_for = || {
-            self.conn.status != TransactionStatus::Failed
-                && (self.request.verdict.texts()).any(|known| Rc::ptr_eq(known, text))
-        };
-        if !own.are_at(self.conn.state.sequences)
-            && uses_sequences(text.class, text.effects)
-            && !is_prepared_for()
-        {
-            self.discard_in_batch(own);
-        }
-    }
-
-    /// Like [`Self::begin_sequences`], for a Query that ends an open batch.
-    #[cold]
-    pub(crate) fn continue_sequences_with_query(
-        &mut self,
-        own: &mut Sequences,
-        query: &mut Request,
-    ) {
-        if !query.uses_sequences() {
-            return;
-        }
-        let is_foreign = own.are_foreign(self.conn.state.sequences);
-        if is_foreign && self.conn.status == TransactionStatus::Failed {
-            own.restamp(&mut self.conn.state.sequences);
-            query.fail_if_it_may_read();
-        } else {
-            self.discard_in_batch(own);
-        }
-    }
-
-    /// Discards foreign values as a part of the client's batch. An earlier error makes the server
-    /// skip the discard, together with the client's statements, so the connection stays [`MIXED`].
-    #[cold]
-    fn discard_in_batch(&mut self, own: &mut Sequences) {
-        own.restamp(&mut self.conn.state.sequences);
-        if own.are_at(self.conn.state.sequences)
-            || std::mem::replace(&mut self.request.has_discarded_sequences, true)
-        {
-            return;
-        }
-        let name = self.parse(0, DISCARD.as_bytes(), b"");
-        self.write(|out| {
-            frontend::bind(out, &name, &name, &[0; 6]);
-            frontend::execute(out, &name, 0);
-            frontend::close(out, Target::Portal, &name);
-        });
-        for expects in [Expects::Bind, Expects::Execute, Expects::Close] {
-            (self.conn.due).push(PendingResponse::own(expects, OnSuccess::Nothing));
-        }
     }
 }

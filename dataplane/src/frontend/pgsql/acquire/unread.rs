@@ -2,29 +2,33 @@
 //! follow the session from then on like any other.
 //!
 //! That is so where a text does not show the value (`SET TIME ZONE INTERVAL …`, an expression in
-//! `set_config`), where stored code may have set it, where a savepoint or a procedure may have undone the change, and where the server
-//! reports a change that no statement has asked for.
+//! `set_config`), where stored code may have set it, where a savepoint or a procedure may have
+//! undone the change, and where the server reports a change that no statement has asked for.
 
 use std::collections::BTreeMap;
 
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlIdentity, SessionState};
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::login::identity::PgsqlIdentity;
+use crate::frontend::pgsql::request::Request;
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::state::SessionState;
 
 /// The most settings that are read at once.
-pub(crate) const LIMIT: usize = 512;
+pub(crate) const MAX_UNREAD: usize = 512;
 
 /// The settings that must be read from a connection.
 #[derive(Default)]
 pub(crate) struct Unread {
     /// The names of the changed settings, in lower case.
-    pub(crate) names: Vec<String>,
+    names: Vec<String>,
     /// The parameters that the server has reported unexpectedly, in its spelling, with their
     /// previous values.
     surprises: BTreeMap<String, Option<String>>,
@@ -32,51 +36,47 @@ pub(crate) struct Unread {
     may_be_committed: bool,
 }
 
-impl AttachedServer {
+impl Unread {
+    #[inline]
+    pub(crate) fn has_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
     /// Notes that the value of `name` must be read from the server. An empty name means all
     /// `settings`.
-    pub(crate) fn doubt(&mut self, name: &str, settings: &Settings) {
+    pub(crate) fn doubt(&mut self, pins: &mut PinSet, name: &str, settings: &Settings) {
         let all = settings
             .names()
             .chain([APPLICATION_NAME])
             .filter(|_| name.is_empty());
         for name in all.chain([name]).filter(|name| !name.is_empty()) {
-            if self.unread.names.len() >= LIMIT {
-                return self.pins.add(Pin::Set);
+            if self.names.len() >= MAX_UNREAD {
+                return pins.add(Pin::Set);
             }
-            if !self.unread.names.iter().any(|known| known == name) {
-                self.unread.names.push(name.into());
+            if !self.names.iter().any(|known| known == name) {
+                self.names.push(name.into());
             }
-            self.pins.add(Pin::Unread);
-        }
-    }
-
-    /// Notes that the open transaction's past and future settings may be undone or committed
-    /// unnoticed.
-    pub(crate) fn doubt_transaction(&mut self, settings: &Settings) {
-        self.transaction.is_opaque = true;
-        for name in std::mem::take(&mut self.transaction.changed) {
-            self.doubt(&name, settings);
+            pins.add(Pin::Unread);
         }
     }
 
     /// Notes that the server has reported a new value of `name`, which no statement has set.
-    pub(crate) fn note_surprise(&mut self, name: &[u8], before: Option<String>) {
-        if self.unread.surprises.len() < LIMIT {
+    pub(crate) fn note_surprise(&mut self, pins: &mut PinSet, name: &[u8], before: Option<String>) {
+        if self.surprises.len() < MAX_UNREAD {
             let name = String::from_utf8_lossy(name).into_owned();
-            self.unread.surprises.entry(name).or_insert(before);
-            self.pins.add(Pin::Unread);
+            self.surprises.entry(name).or_insert(before);
+            pins.add(Pin::Unread);
         }
     }
 
     /// The query for the unread settings, if any are left. It returns a row for each, with the
     /// value that the session has set, or NULL, and whether the session may not set that value itself.
-    pub(crate) fn question_of_settings(&mut self) -> Option<String> {
-        let Unread {
+    pub(crate) fn question(&mut self, conn: &mut Connection, pins: &mut PinSet) -> Option<String> {
+        let Self {
             names, surprises, ..
-        } = &mut self.unread;
+        } = self;
         // A value that a function has set for its transaction has been restored.
-        surprises.retain(|name, before| self.conn.state.reported(name) != before.as_deref());
+        surprises.retain(|name, before| conn.state.reported(name) != before.as_deref());
         surprises.retain(|name, _| !names.contains(&name.to_ascii_lowercase()));
         let is_plain = |name: &String| {
             name.bytes()
@@ -85,12 +85,12 @@ impl AttachedServer {
         let surprising = surprises.keys().map(|name| name.to_ascii_lowercase());
         let all = names.iter().cloned().chain(surprising);
         let (plain, others): (Vec<_>, Vec<_>) = all.partition(is_plain);
-        self.pins.add_if(Pin::Set, !others.is_empty());
+        pins.add_if(Pin::Set, !others.is_empty());
         if plain.is_empty() {
-            self.end_reading();
+            self.end(conn, pins);
             return None;
         }
-        let seen = &self.conn.state.names;
+        let seen = &conn.state.names;
         let rows = plain
             .iter()
             .map(|name| question_of(name, seen.has(name) || name == "role"));
@@ -99,61 +99,63 @@ impl AttachedServer {
 
     /// Notes whether the request that has just ended, or was lost, may have committed unread
     /// settings.
-    pub(crate) fn note_commits_of_unread(&mut self) {
-        let may_commit = self.request.ends
-            || matches!(
-                self.request.class,
-                StatementClass::Call | StatementClass::Other
-            );
-        self.unread.may_be_committed |= may_commit && self.pins.has(Pin::Unread);
+    pub(crate) fn note_commits(&mut self, request: &Request, pins: PinSet) {
+        let may_commit =
+            request.ends || matches!(request.class, StatementClass::Call | StatementClass::Other);
+        self.may_be_committed |= may_commit && pins.has(Pin::Unread);
     }
 
     /// Forgets the unread settings of a lost connection if only its open transaction has set them.
-    pub(crate) fn lose_unread(&mut self) {
-        self.note_commits_of_unread();
-        if self.conn.status != TransactionStatus::Idle && !self.unread.may_be_committed {
-            self.end_reading();
+    pub(crate) fn lose(&mut self, conn: &mut Connection, pins: &mut PinSet, request: &Request) {
+        self.note_commits(request, *pins);
+        if conn.status != TransactionStatus::Idle && !self.may_be_committed {
+            self.end(conn, pins);
         }
     }
 
-    pub(crate) fn end_reading(&mut self) {
+    pub(crate) fn end(&mut self, conn: &mut Connection, pins: &mut PinSet) {
         // The connection may have a name that nobody knows of, and that no reset removes.
-        let is_unseen = |name: &String| name.contains('.') && !self.conn.state.names.has(name);
-        self.conn.tainted |= self.unread.names.iter().any(is_unseen);
-        self.unread = Unread::default();
-        self.pins.remove(Pin::Unread);
+        let is_unseen = |name: &String| name.contains('.') && !conn.state.names.has(name);
+        conn.tainted |= self.names.iter().any(is_unseen);
+        *self = Self::default();
+        pins.remove(Pin::Unread);
     }
 
-    /// Handles a row of the query for settings. A value that cannot be read pins the session.
+    /// Handles a row of the query for settings, and returns the change that the session must follow.
+    /// A value that cannot be read pins the session.
     #[cold]
-    pub(crate) fn on_setting_row(
+    pub(crate) fn on_row(
         &mut self,
+        conn: &mut Connection,
+        pins: &mut PinSet,
         core: &mut PgsqlCore,
         state: &mut SessionState,
         identity: &PgsqlIdentity,
         body: &[u8],
-    ) {
+    ) -> Option<SessionChange> {
         let row = backend::decode_data_row(body).unwrap_or_default();
         let [Some(name), value, is_restricted] = row[..] else {
-            return self.pins.add(Pin::Set);
+            pins.add(Pin::Set);
+            return None;
         };
         let (Ok(name), Ok(value)) = (str::from_utf8(name), value.map(str::from_utf8).transpose())
         else {
-            return self.pins.add(Pin::Set);
+            pins.add(Pin::Set);
+            return None;
         };
         let start = &identity.start;
-        let Some(at) = self.unread.names.iter().position(|known| known == name) else {
+        let Some(at) = self.names.iter().position(|known| known == name) else {
             if value.is_some() || state.settings.get(name) != start.get(name) {
                 // Stored code has set this parameter, and may have left other state.
-                self.pins.add(Pin::Routine);
+                pins.add(Pin::Routine);
             } else {
                 // The server has reloaded its configuration. New clients are told the new value.
-                self.conn.tainted = true;
+                conn.tainted = true;
                 core.ctx.dialer.renew_connections();
             }
-            return;
+            return None;
         };
-        self.unread.names.swap_remove(at);
+        self.names.swap_remove(at);
 
         let change = match value {
             // A SECURITY DEFINER function has set it, and no other connection would take the value.
@@ -162,13 +164,13 @@ impl AttachedServer {
                 state.made_names.add(name);
                 state.made_names.remove(UNKNOWN_NAMES);
                 core.account.login.names.add(name);
-                self.conn.state.names.add(name);
-                (identity.worker.names).note(&core.account.key, &self.conn.state.names);
+                conn.state.names.add(name);
+                (identity.worker.names).note(&core.account.key, &conn.state.names);
                 SessionChange::set(name.into(), value.into())
             }
             None => SessionChange::Reset(name.into()),
         };
-        self.follow(state, identity, &change);
+        Some(change)
     }
 }
 

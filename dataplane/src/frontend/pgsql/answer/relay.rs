@@ -3,158 +3,146 @@
 
 use std::error::Error;
 
-use quorumsql_config::Protocol;
-use quorumsql_errors::{NodeError, ServerErrorKind};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::Chunk;
 use quorumsql_policy::pipeline::attempts::Failure;
-use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess};
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, Unexpected};
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
-use crate::frontend::pgsql::attached::required;
-use crate::frontend::pgsql::failure::error::ReadOnly;
-use crate::frontend::pgsql::failure::failover::ends_ack_wait;
-use crate::frontend::pgsql::failure::retry::{Refusal, RunOnWriter, describes_sequence};
-use crate::frontend::pgsql::run::Progress;
-use crate::frontend::pgsql::{End, Exchange, PgsqlSession};
-use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
+use super::commit::{check_success, confirm_commit, ends_ack_wait, unknown_commit};
+use super::process_ids::{confirm_kill, hold_kill};
+use super::withheld::{Tail, may_be_refused};
+use super::{Answering, Replacement, ServerMessage, Trouble};
+use crate::frontend::pgsql::acquire::check::keep_check_row;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::client::ClientSide;
+use crate::frontend::pgsql::exchange::Exchange;
+use crate::frontend::pgsql::observe::mirror::tally_for_mirror;
+use crate::frontend::pgsql::plan::cache::store_result;
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::session::parts::UNACKNOWLEDGED;
 
-/// The bytes that the client gets in place of a message; `None` passes the message unchanged. An
-/// error says why the connection cannot be used any more.
-pub(crate) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
-
-/// One read from the server on its way to the client.
+/// The progress of one read from the server on its way to the client.
+#[derive(Default)]
 pub(crate) struct Relay {
-    chunk: Chunk,
-    /// The offset in `chunk` after the last handled message.
+    /// The offset in the read after the last handled message.
     at: usize,
-    /// The bytes that the client gets in place of `chunk[..done]`.
+    /// The bytes that the client gets in place of the read's first `done`.
     edited: Vec<u8>,
     done: usize,
     /// Why the connection cannot be used any more.
     lost: Option<Box<dyn Error>>,
 }
 
-impl PgsqlSession {
-    /// Relays the bytes that the server has sent, including the remainder of the previous read.
-    pub(crate) fn on_server(&mut self) -> Result<(), End> {
-        if self.must_hold_answer() {
-            return Ok(());
+/// Where [`Answering::relay`] has stopped.
+pub(crate) enum Relayed<'a> {
+    /// At the end of a request's answer.
+    Request,
+    /// At the end of what can be handled of this read.
+    All,
+    /// Before a message, whose replacement the caller must [apply](Relay::apply).
+    Trouble(Trouble, ServerMessage<'a>),
+}
+
+/// What follows once a read is forwarded.
+pub(crate) enum Forwarded {
+    Done,
+    /// The connection is lost, for this reason.
+    Lost(String),
+    /// The server has refused the request, which runs again elsewhere.
+    RunAgain(String),
+}
+
+/// The server has refused a write, which is to be repeated on the next writer.
+#[derive(Debug, thiserror::Error)]
+#[error("the server is read-only")]
+pub(crate) struct ReadOnly;
+
+/// Tells the relay to abandon the request in flight and repeat it on the writer.
+#[derive(Debug, thiserror::Error)]
+#[error("a reader cannot answer it")]
+pub(crate) struct RunOnWriter;
+
+impl Relay {
+    /// Steps over a message of `size` bytes in `chunk`, which the client gets as `replacement`.
+    #[inline]
+    pub(crate) fn apply(
+        &mut self,
+        chunk: &[u8],
+        size: usize,
+        replacement: Option<Vec<u8>>,
+        server: Option<&mut AttachedServer>,
+    ) {
+        let tail = if replacement.is_some() {
+            Tail::Hidden
+        } else {
+            Tail::Passed
+        };
+        if let Some(text) = replacement {
+            self.replace(chunk, size, &text);
         }
-        let Some(chunk) = self.attached().server.rest.take() else {
-            return Ok(());
-        };
-        let mut answer = Relay {
-            chunk,
-            at: 0,
-            edited: Vec::new(),
-            done: 0,
-            lost: None,
-        };
-        let _never_breaks = self.run(Progress::Answer(&mut answer));
-        self.forward(answer)
+        self.at += size;
+        if let Some(server) = server {
+            server.withheld.set_tail(tail);
+        }
     }
 
-    /// Handles messages up to the end of a request's answer, and returns true there. Returns false
-    /// at the end of the read.
-    #[inline]
-    pub(crate) fn relay(&mut self, answer: &mut Relay) -> bool {
-        let chunk = &answer.chunk[..];
-        let edited = &mut answer.edited;
-        let mut done = answer.done;
-        let mut at = answer.at;
-        let mut is_answered = false;
-        answer.lost = loop {
-            // An error may have dropped the connection, and with it the rest of the answer.
-            let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else {
-                break None;
-            };
-            let is_inspected = server.has_mirrored || matches!(server.exchange, Exchange::Killed);
-            if !is_inspected && server.conn.scanner.pending() == 0 {
-                at += server.conn.due.take_plain(&chunk[at..]);
-            }
-            let (message, body, size) = match server.conn.scanner.next(&chunk[at..]) {
-                Ok(
-                    MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size },
-                ) => (tag, body, size),
-                Ok(MessagePart::Rest { size }) => {
-                    if server.has_mirrored {
-                        server.tally_for_mirror(None, &chunk[at..at + size]);
-                    }
-                    if server.hides_rest {
-                        edited.extend_from_slice(&chunk[done..at]);
-                        done = at + size;
-                    }
-                    at += size;
-                    continue;
-                }
-                Ok(MessagePart::Need) => break None,
-                Err(error) => break Some(error.into()),
-            };
-            if server.has_mirrored {
-                server.tally_for_mirror(Some(message), body);
-            }
-            match self.on_server_message(message, body, &chunk[at..at + size], &mut is_answered) {
-                Ok(None) => {}
-                Ok(Some(text)) => {
-                    edited.extend_from_slice(&chunk[done..at]);
-                    edited.extend_from_slice(&text);
-                    done = at + size;
-                }
-                Err(error) => break Some(error),
-            }
-            at += size;
-            self.server
-                .iter_mut()
-                .for_each(|server| server.hides_rest = done == at);
-            if is_answered {
-                break None;
-            }
-        };
-        (answer.done, answer.at) = (done, at);
-        is_answered
+    fn replace(&mut self, chunk: &[u8], size: usize, text: &[u8]) {
+        self.edited.extend_from_slice(&chunk[self.done..self.at]);
+        self.edited.extend_from_slice(text);
+        self.done = self.at + size;
+    }
+
+    /// Ends the relay before its next message.
+    pub(crate) fn lose(&mut self, cause: Box<dyn Error>) {
+        self.lost = Some(cause);
     }
 
     /// Sends the handled messages to the client, unless the request is to be repeated.
     #[inline]
-    fn forward(&mut self, answer: Relay) -> Result<(), End> {
-        let Relay {
-            mut chunk,
+    pub(crate) fn forward(
+        self,
+        mut chunk: Chunk,
+        mut server: Option<&mut AttachedServer>,
+        core: &PgsqlCore,
+        client: &mut ClientSide,
+    ) -> Forwarded {
+        let Self {
             at,
             mut edited,
             mut done,
             lost,
-        } = answer;
-        if let Some(server) = self.server.as_mut().filter(|_| lost.is_none())
-            && server.withhold_notices(&mut edited, &chunk[done..at])
+        } = self;
+        if let Some(server) = server.as_mut().filter(|_| lost.is_none())
+            && server
+                .withheld
+                .withhold(may_be_refused(server), &mut edited, &chunk[done..at])
         {
             done = at;
         }
-        if let Some(server) = self
-            .server
+        if let Some(server) = server
             .as_mut()
-            .filter(|server| matches!(server.exchange, Exchange::Repeatable(_)))
+            .filter(|server| server.exchange.is_repeatable())
         {
             match &lost {
                 Some(cause) if cause.is::<ReadOnly>() || cause.is::<RunOnWriter>() => {
-                    let server = required(self.server.take());
-                    self.run_again(*server, &cause.to_string());
-                    return Ok(());
+                    return Forwarded::RunAgain(cause.to_string());
                 }
                 Some(cause) if server.may_retry(Failure::Lost) => {
-                    return self.lose(cause.to_string());
+                    return Forwarded::Lost(cause.to_string());
                 }
                 // The client is about to read part of the answer, so a repeat is no longer
                 // possible.
-                _ if done < at || !edited.is_empty() => server.end_replay(),
+                _ if done < at || !edited.is_empty() => server.exchange.end_replay(),
                 _ => {}
             }
         }
-        if let Some(server) = self.server.as_mut().filter(|_| at < chunk.len()) {
+        if let Some(server) = server.as_mut().filter(|_| at < chunk.len()) {
             // A read that filled its buffer is likely followed by more data.
-            let chunks = self.core.ctx.chunks();
+            let chunks = core.ctx.chunks();
             let mut rest = if chunk.spare() == 0 {
                 chunks.take_large()
             } else {
@@ -163,21 +151,81 @@ impl PgsqlSession {
             rest.extend_from_slice(&chunk[at..]);
             server.rest = Some(rest);
         }
-        if let Some(server) = &mut self.server
+        if let Some(server) = &mut server
             && server.request.cache.is_used()
         {
-            server.store_result(self.core.scope(), [&edited, &chunk[done..at]]);
+            store_result(
+                &mut server.request.cache,
+                &server.conn,
+                server.pins,
+                core.scope(),
+                [&edited, &chunk[done..at]],
+            );
         }
-        if done == 0 && edited.is_empty() && self.output.is_none() {
+        if done == 0 && edited.is_empty() && !client.has_output() {
             chunk.truncate(at);
-            self.output = (!chunk.is_empty()).then_some(chunk);
+            client.write_whole(chunk);
         } else {
             edited.extend_from_slice(&chunk[done..at]);
             if !edited.is_empty() {
-                self.write_to_client(&edited);
+                client.write(&core.ctx, &edited);
             }
         }
-        lost.map_or(Ok(()), |cause| self.lose(cause.to_string()))
+        lost.map_or(Forwarded::Done, |cause| Forwarded::Lost(cause.to_string()))
+    }
+}
+
+impl Answering<'_> {
+    /// Handles the messages of `chunk` from where `relay` stands.
+    #[inline]
+    pub(crate) fn relay<'c>(&mut self, chunk: &'c [u8], relay: &mut Relay) -> Relayed<'c> {
+        while !self.server.exchange.is_killing() {
+            let server = &mut *self.server;
+            let is_mirrored = server.mirroring.is_on();
+            let is_inspected = is_mirrored || matches!(server.exchange, Exchange::Killed);
+            if !is_inspected && server.conn.scanner.pending() == 0 {
+                relay.at += server.conn.due.take_plain(&chunk[relay.at..]);
+            }
+            let unread = &chunk[relay.at..];
+            let message = match server.conn.scanner.next(unread) {
+                Ok(
+                    MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size },
+                ) => ServerMessage {
+                    tag,
+                    body,
+                    raw: &unread[..size],
+                },
+                Ok(MessagePart::Rest { size }) => {
+                    if is_mirrored {
+                        tally_for_mirror(&mut server.conn, None, &unread[..size]);
+                    }
+                    if server.withheld.tail() == Tail::Hidden {
+                        relay.replace(chunk, size, &[]);
+                    }
+                    relay.at += size;
+                    continue;
+                }
+                Ok(MessagePart::Need) => break,
+                Err(error) => {
+                    relay.lose(error.into());
+                    break;
+                }
+            };
+            if is_mirrored {
+                tally_for_mirror(&mut server.conn, Some(message.tag), message.body);
+            }
+            let mut is_answered = false;
+            match self.on_server_message(message.tag, message.body, message.raw, &mut is_answered) {
+                Ok(replacement) => {
+                    relay.apply(chunk, message.raw.len(), replacement, Some(self.server))
+                }
+                Err(trouble) => return Relayed::Trouble(trouble, message),
+            }
+            if is_answered {
+                return Relayed::Request;
+            }
+        }
+        Relayed::All
     }
 
     /// Handles one message, of which `raw` has arrived. Sets `is_answered` if it ends a request.
@@ -188,19 +236,20 @@ impl PgsqlSession {
         raw: &[u8],
         is_answered: &mut bool,
     ) -> Replacement {
-        let server = required(self.server.as_deref_mut());
+        let server = &mut *self.server;
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
             return Ok(if matches!(server.exchange, Exchange::Killed) {
-                server.confirm_kill(raw)
+                confirm_kill(&mut server.exchange, &server.conn, raw)
             } else {
                 None
             });
         }
-        if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
-            server.check_success()?;
+        if server.answer.is_of_write() && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
+            check_success(server)?;
         }
-        if (server.is_confirming || server.awaits_write && message == tag::READY)
-            && server.confirm_commit(&self.core, message, body)?
+        let ends_write = server.answer.is_of_write() && message == tag::READY;
+        if (ends_write || server.answer.is_confirming())
+            && confirm_commit(server, self.core, message, body)?
         {
             return Ok(Some(Vec::new()));
         }
@@ -210,32 +259,42 @@ impl PgsqlSession {
             return self.on_attempt_message(message, body, raw);
         }
         match message {
-            tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
+            tag::NOTICE if ends_ack_wait(body) => {
+                return Err(unknown_commit(server, UNACKNOWLEDGED));
+            }
             tag::NOTICE if server.conn.due.is_own_next() => {
                 return on_warning(body).map(|_| Some(Vec::new()));
             }
-            tag::NOTICE if server.is_unwanted(body) => return Ok(Some(Vec::new())),
+            tag::NOTICE
+                if server.warnings.is_unwanted(
+                    &server.conn,
+                    &server.request,
+                    &server.transaction.settings,
+                    body,
+                ) =>
+            {
+                return Ok(Some(Vec::new()));
+            }
             tag::NOTICE if server.may_retry(Failure::Lost) => return on_warning(body),
-            tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
+            tag::NOTICE => {
+                return Ok(
+                    hold_kill(&mut server.exchange, &server.conn, body, raw).map(|()| Vec::new())
+                );
+            }
             tag::NOTIFICATION => {
                 self.deadline.end_idleness();
-                return Ok(server.with_sender(
+                return Ok(server.listener.with_sender(
+                    &server.conn,
                     &self.core.ctx.shared().notifiers,
                     self.entry.id(),
                     raw,
                 ));
             }
             tag::PARAMETER_STATUS => {
-                return server.on_parameter(&mut self.state, &self.identity, body);
+                return server.on_parameter(self.state, self.identity, body);
             }
-            tag::ERROR => return self.on_error(body, raw),
-            tag::COMMAND_COMPLETE => server.on_complete(
-                &mut self.core,
-                &self.entry,
-                &mut self.state,
-                &self.identity,
-                body,
-            ),
+            tag::ERROR => return Err(Trouble::Error),
+            tag::COMMAND_COMPLETE => self.on_complete(body),
             tag::DATA_ROW
                 if server
                     .conn
@@ -243,20 +302,15 @@ impl PgsqlSession {
                     .head()
                     .is_some_and(|head| matches!(head.on_success, OnSuccess::ReadSettings)) =>
             {
-                server.on_setting_row(&mut self.core, &mut self.state, &self.identity, body)
+                server.on_setting_row(self.core, self.state, self.identity, body)
             }
-            tag::DATA_ROW if server.is_checking() => server.on_check_row(body),
-            tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
-                if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
-                    return Err(RunOnWriter.into());
+            tag::DATA_ROW if server.conn.is_checking() => keep_check_row(&mut server.conn, body),
+            tag::ROW_DESCRIPTION | tag::PARAMETER_DESCRIPTION | tag::NO_DATA => {
+                if describes_sequence(body) {
+                    return Err(Trouble::SequenceRows);
                 }
-                let server = required(self.server.as_deref_mut());
-                if server
-                    .on_description(&mut self.state, &self.identity, message, body)
-                    .is_err()
-                {
-                    self.fail(&ErrorFields::error(NodeError::StalePlan));
-                }
+                self.on_description(message, body)
+                    .map_err(|_| Trouble::StalePlan)?;
             }
             // Only a Query that has reused a plan gets this message, for a portal that it lacks.
             tag::CLOSE_COMPLETE
@@ -269,43 +323,25 @@ impl PgsqlSession {
                     has_early_sync: false,
                 }
             }
-            tag::READY => {
-                let status = TransactionStatus::decode(body)?;
-                let was = std::mem::replace(&mut server.conn.status, status);
-                // COMMIT and ROLLBACK may chain a new transaction. A BEGIN inside a transaction
-                // does not: PostgreSQL only warns.
-                let is_chained = || {
-                    let ends = [Transaction::Commit, Transaction::Rollback];
-                    ends.map(StatementClass::Transaction)
-                        .contains(&server.request.class)
-                };
-                if status == TransactionStatus::Idle && was != status {
-                    // The coarse clock suffices, because its errors cancel out in a sum.
-                    let lasted = self
-                        .core
-                        .ctx
-                        .ticker()
-                        .since(self.entry.transaction_began.get());
-                    server
-                        .conn
-                        .traffic()
-                        .transaction_micros
-                        .add(lasted.as_micros() as u64);
-                }
-                if status != TransactionStatus::Idle
-                    && (was == TransactionStatus::Idle || is_chained())
-                {
-                    self.entry.begin_transaction(self.core.ctx.ticker());
-                }
-            }
+            tag::READY => self.on_ready(TransactionStatus::decode(body)?),
             _ => {}
         }
-        let server = required(self.server.as_deref_mut());
-        let is_hidden = server.conn.due.is_own_next();
-        if let Some(done) = server.conn.due.take(message)? {
+        Ok(self.complete(message, is_answered)?)
+    }
+
+    /// Takes `message` for the response that is due first. Sets `is_answered` if it ends a request.
+    #[inline]
+    pub(crate) fn complete(
+        &mut self,
+        message: u8,
+        is_answered: &mut bool,
+    ) -> Replacement<Unexpected> {
+        let conn = &mut self.server.conn;
+        let is_hidden = conn.due.is_own_next();
+        if let Some(done) = conn.due.take(message)? {
             let ends_request = message == tag::READY && done.expects != Expects::OwnCommands;
-            if ends_request && server.conn.status == TransactionStatus::Idle {
-                server.conn.traffic().transactions.add(1);
+            if ends_request && conn.status == TransactionStatus::Idle {
+                conn.traffic().transactions.add(1);
             }
             self.on_success(done);
             *is_answered = ends_request;
@@ -313,39 +349,32 @@ impl PgsqlSession {
         Ok(is_hidden.then(Vec::new))
     }
 
-    /// Asks the session's node, and goes on with the server's answer.
-    pub(crate) async fn kill(&mut self) -> Result<(), End> {
-        let Exchange::Killing {
-            session,
-            query_only,
-            warning,
-        } = std::mem::take(&mut self.attached().server.exchange)
-        else {
-            unreachable!("the request waits for a kill");
-        };
-        let authority = KillAuthority::User {
-            protocol: Protocol::Pgsql,
-            name: self.core.origin.user.to_string(),
-            query_only,
-        };
-        match self
-            .core
-            .ctx
-            .shared()
-            .kill(KillRequest { session, authority })
-            .await
-        {
-            KillOutcome::Killed => self.attached().server.exchange = Exchange::Killed,
-            KillOutcome::Denied | KillOutcome::NoSession => self.write_to_client(&warning),
-        }
-        // A session that has ended itself gets no row.
-        self.entry
-            .interrupt()
-            .map_or(Ok(()), |signal| self.on_signal(signal))?;
-        match self.server {
-            Some(_) => self.on_server(),
-            // The signal has cost the connection, and the client has been told.
-            None => Ok(()),
+    /// Follows the `status` of a ReadyForQuery, and times the transaction.
+    #[inline]
+    fn on_ready(&mut self, status: TransactionStatus) {
+        let was_open =
+            std::mem::replace(&mut self.server.conn.status, status) != TransactionStatus::Idle;
+        let is_open = status != TransactionStatus::Idle;
+        // COMMIT and ROLLBACK may chain a new transaction. A BEGIN inside a transaction does not:
+        // PostgreSQL only warns.
+        let is_chained = matches!(
+            self.server.request.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        );
+        if was_open && !is_open {
+            // The coarse clock suffices, because its errors cancel out in a sum.
+            let lasted = self
+                .core
+                .ctx
+                .ticker()
+                .since(self.entry.transaction_began.get());
+            self.server
+                .conn
+                .traffic()
+                .transaction_micros
+                .add(lasted.as_micros() as u64);
+        } else if is_open && (!was_open || is_chained) {
+            self.entry.begin_transaction(self.core.ctx.ticker());
         }
     }
 }
@@ -365,4 +394,10 @@ pub(crate) fn on_warning(body: &[u8]) -> Replacement {
         }
         _ => Ok(None),
     }
+}
+
+/// Whether a RowDescription belongs to `SELECT * FROM` a sequence, which the statement's text does
+/// not reveal. A standby's sequences are up to 32 numbers ahead of the writer's.
+fn describes_sequence(body: &[u8]) -> bool {
+    body.starts_with(b"\0\x03last_value\0") && body.windows(8).any(|name| name == b"log_cnt\0")
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use quorumsql_errors::{ServerErrorKind, SqlstateClass};
+use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::pending::{
@@ -12,27 +12,62 @@ use quorumsql_servers::backend::pgsql::prepared::renamed;
 use quorumsql_servers::pins::Pin;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::SessionChange;
 
 use super::error_outcome::{ErrorOutcome, ServerError};
-use super::retry::{Refusal, RunOnWriter};
-use crate::frontend::pgsql::answer::relay::Replacement;
-use crate::frontend::pgsql::attached::required;
+use super::failover::rejection_of;
+use super::retry::{Refusal, note_fatal, sender_of};
+use crate::frontend::pgsql::answer::relay::{ReadOnly, RunOnWriter};
+use crate::frontend::pgsql::answer::{Replacement, ServerMessage, Trouble};
+use crate::frontend::pgsql::attached::{AttachedServer, required};
+use crate::frontend::pgsql::input::cancel::timeout_error;
 use crate::frontend::pgsql::observe::log::{count, log_failure};
-use crate::frontend::pgsql::plan::cache::timeout_error;
+use crate::frontend::pgsql::observe::mirror::end_mirror;
+use crate::frontend::pgsql::phase::Phase;
 use crate::frontend::pgsql::plan::names::made_before_error;
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
+use crate::frontend::pgsql::session::{PgsqlCore, PgsqlSession};
+use crate::frontend::pgsql::state::SessionState;
 use crate::session::parts::DeferredBegin;
 
-/// The server has refused a write, which is to be repeated on the next writer.
-#[derive(Debug, thiserror::Error)]
-#[error("the server is read-only")]
-pub(crate) struct ReadOnly;
-
 impl PgsqlSession {
+    /// Handles a `message` that the answer step has handed back. An error says why the connection
+    /// cannot be used any more.
+    #[cold]
+    pub(crate) fn on_trouble(
+        &mut self,
+        trouble: Trouble,
+        message: ServerMessage<'_>,
+    ) -> Replacement<Box<dyn Error>> {
+        let is_stale = match trouble {
+            Trouble::Lost(cause) => return Err(cause),
+            Trouble::Error => return self.on_error(message.body, message.raw),
+            Trouble::ErrorInstead(error) => {
+                let replaced = self.on_error(&error[HEADER_LENGTH..], &error)?;
+                return Ok(replaced.or(Some(error)));
+            }
+            Trouble::SequenceRows => {
+                if self.on_refusal(Refusal::Statement) {
+                    return Err(RunOnWriter.into());
+                }
+                self.answering()
+                    .on_description(message.tag, message.body)
+                    .is_err()
+            }
+            Trouble::StalePlan => true,
+        };
+        if is_stale {
+            self.fail(&ErrorFields::error(NodeError::StalePlan));
+        }
+        let mut is_answered = false;
+        let replacement = self.answering().complete(message.tag, &mut is_answered)?;
+        debug_assert!(!is_answered, "a description ends no request");
+        Ok(replacement)
+    }
+
     /// Handles an ErrorResponse, of which `raw` has arrived.
     #[cold]
-    pub(crate) fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
+    fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement<Box<dyn Error>> {
         let fields = ErrorFields::decode(body)?;
         let server = required(self.server.as_deref());
         self.log()
@@ -54,7 +89,7 @@ impl PgsqlSession {
         }
         match outcome {
             ErrorOutcome::Lost => {
-                server.note_fatal(&fields);
+                note_fatal(server, &fields);
                 Err(fields.message.into())
             }
             ErrorOutcome::RunOnWriter => Err(RunOnWriter.into()),
@@ -100,7 +135,7 @@ impl PgsqlSession {
         ServerError {
             is_fatal: ends_connection(fields.severity),
             may_run_on_writer: refusal.is_some_and(|refusal| self.may_run_on_writer(refusal)),
-            rejection: is_rejected.then(|| server.rejection().outcome()),
+            rejection: is_rejected.then(|| rejection_of(server).outcome()),
             is_internal: head.is_some_and(|head| head.expects == Expects::OwnCommands),
         }
     }
@@ -118,7 +153,7 @@ impl PgsqlSession {
             .log
             .with(|trace| log_failure(trace, server.conn.row(), failed, fields));
         let log = self.log();
-        let sender = server.sender_of(fields, body, error.rejection.is_some());
+        let sender = sender_of(&server.conn, fields, body, error.rejection.is_some());
         // The session's own refusal was counted when it was made.
         if !matches!(failed.audience, Audience::ClientRefused(_)) {
             log.note_client_error(sender, &fields.code, &fields.message);
@@ -142,19 +177,19 @@ impl PgsqlSession {
             self.phase = Phase::SkipToSync;
         }
         server.request.cache.on_error(fields);
-        server.check.may_have_ended = true;
+        server.check.doubt_pins();
         // After an internal error, the connection's cached plans may refer to objects that no
         // longer exist.
         server.conn.tainted |= fields.sqlstate_class() == SqlstateClass::Internal;
         server.keep_partial_effects(&mut self.core, &mut self.state, failed.on_success);
-        server.fail_exchange(&mut self.phase);
+        server.exchange.fail(&mut server.conn, &mut self.phase);
         if let Some(timer) = &failed.timer {
             count(self.log(), self.server.as_deref(), &config, timer);
         }
         let server = required(self.server.as_deref_mut());
         if let Some(capture) = failed.mirrored {
             let worker = &self.identity.worker;
-            server.end_mirror(&self.core, &self.state, worker, &config, *capture);
+            end_mirror(server, &self.core, &self.state, worker, &config, *capture);
         }
         server.undo_settings(&mut self.state);
     }
@@ -165,7 +200,10 @@ impl PgsqlSession {
         command: OnSuccess,
         fields: ErrorFields,
     ) -> Result<(), Box<dyn Error>> {
-        let is_meant_to_fail = self.begin.as_deref().is_some_and(DeferredBegin::has_failed)
+        let is_meant_to_fail = self
+            .transaction
+            .deferred()
+            .is_some_and(DeferredBegin::has_failed)
             && fields.kind() == ServerErrorKind::UnknownStatement;
         let server = required(self.server.as_deref_mut());
         match command {
@@ -179,7 +217,7 @@ impl PgsqlSession {
                     self.state
                         .drop_refused_setting(&self.identity, &mut warning, &fields);
                 if !warning.is_empty() {
-                    self.write_to_client(&warning);
+                    self.client.write(&self.core.ctx, &warning);
                 }
                 if !is_dropped {
                     self.fail(
@@ -188,12 +226,12 @@ impl PgsqlSession {
                 }
             }
             OnSuccess::ReadSettings => {
-                server.end_reading();
+                server.unread.end(&mut server.conn, &mut server.pins);
                 server.pins.add(Pin::Set);
             }
-            OnSuccess::Begin if is_meant_to_fail => self.begin = None,
+            OnSuccess::Begin if is_meant_to_fail => drop(self.transaction.take_begin()),
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail(&fields),
-            OnSuccess::Check(_) => self.on_failed_check(&fields),
+            OnSuccess::Check(_) => self.answering().on_failed_check(&fields),
             // The messages sent after the failed command must not run without it.
             _ => {
                 return Err(format!(
@@ -205,12 +243,59 @@ impl PgsqlSession {
         }
         Ok(())
     }
+
+    /// Whether the request that a reader has refused can run on the writer instead.
+    fn may_run_on_writer(&self, refusal: Refusal) -> bool {
+        let server = required(self.server.as_deref());
+        let (request, may_repeat) = match &self.phase {
+            Phase::Waiting(request) => (&**request, refusal != Refusal::Statement),
+            _ => (&server.request, server.exchange.is_repeatable()),
+        };
+        may_repeat && request.route.read().after_refusal().is_some()
+    }
+
+    /// Records a reader's refusal, and returns true if the request is to run on the writer instead.
+    /// An unsent request then drops its connection here; the caller must repeat a request in
+    /// flight.
+    #[cold]
+    fn on_refusal(&mut self, refusal: Refusal) -> bool {
+        let moves = self.may_run_on_writer(refusal);
+        let server = required(self.server.as_deref_mut());
+        let running = server.conn.due.running().map(|facts| facts.digest);
+        let (request, is_sent) = match &mut self.phase {
+            Phase::Waiting(request) => (&mut **request, false),
+            _ => (&mut server.request, true),
+        };
+        let Some(writer) = request.route.read().after_refusal() else {
+            return false;
+        };
+        let scope = self.core.scope();
+        let refusals = scope.refusals();
+        let origin = scope.origin;
+        match refusal {
+            Refusal::Statement if !is_sent => {}
+            Refusal::Statement => refusals.add_statement(origin, running.unwrap_or(request.digest)),
+            Refusal::Isolation => refusals.add_account(origin),
+            Refusal::Conflict => {}
+        }
+        if !moves {
+            return false;
+        }
+        request.route.on_refusal(scope, writer);
+        if refusal == Refusal::Statement {
+            request.assume_write();
+        }
+        if !is_sent {
+            self.server = None;
+        }
+        true
+    }
 }
 
 impl AttachedServer {
     /// Why a reader would give this error where the writer answers.
     fn refusal(&self, fields: &ErrorFields, body: &[u8]) -> Option<Refusal> {
-        if self.is_checking() || ends_connection(fields.severity) {
+        if self.conn.is_checking() || ends_connection(fields.severity) {
             return None;
         }
         // Servers before PostgreSQL 14 do not report `in_hot_standby`.
@@ -232,7 +317,10 @@ impl AttachedServer {
         fields: &ErrorFields,
         raw: &[u8],
     ) -> Option<Vec<u8>> {
-        let timeout = self.cancellation.take().and_then(|it| it.timeout);
+        let timeout = self
+            .cancellation
+            .take()
+            .and_then(|cancelled| cancelled.timeout());
         let replacement = match (&failed.audience, timeout) {
             (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
             (_, Some(timeout)) if fields.kind() == ServerErrorKind::QueryCanceled => {
@@ -259,7 +347,7 @@ impl AttachedServer {
                 prepared.retire(key);
             }
             let mut statements = state.statements.iter();
-            let own = statements.find(|(_, it)| [it.key(), it.private_key()].contains(&key));
+            let own = statements.find(|(_, own)| [own.key(), own.private_key()].contains(&key));
             Some(own.map_or(&b""[..], |(name, _)| name))
         })
     }
@@ -283,7 +371,7 @@ impl AttachedServer {
         // Part of the failed text may have been committed.
         for change in effects.changes() {
             if let SessionChange::Unread(name) = change {
-                self.doubt(name, &state.settings);
+                self.unread.doubt(&mut self.pins, name, &state.settings);
             }
         }
     }

@@ -1,7 +1,11 @@
-//! Server errors, lost connections, and requests that run again.
+//! The failure step: the proxy's own [`refusal`]s, a server's [`error`]s, [`lost`] connections, and
+//! the requests that [`retry`] lets run again. A failure may end anything that the session is doing,
+//! so this step works on the whole session.
 
-pub(crate) mod error;
-pub(crate) mod error_outcome;
+mod error;
+mod error_outcome;
 pub(crate) mod failover;
-pub(crate) mod lost;
+mod lost;
+pub(crate) mod lost_transaction;
+mod refusal;
 pub(crate) mod retry;

@@ -1,8 +1,9 @@
-//! The login of a PostgreSQL client, from its first byte to the first ReadyForQuery. `proof` has
-//! the authentication.
+//! The login of a PostgreSQL client, from its first byte to the first ReadyForQuery. [`proof`] has
+//! the authentication, and [`welcome`](mod@welcome) the parameters that the client is told.
 
-pub(crate) mod proof;
-pub(crate) mod welcome;
+pub(crate) mod identity;
+mod proof;
+mod welcome;
 
 use std::io;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_servers::backend::pgsql::Login;
-use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
+use quorumsql_servers::backend::pgsql::settings::Settings;
 use quorumsql_servers::pool::KeyParts;
 use quorumsql_types::Counter;
 use quorumsql_wire::pgsql::WireError;
@@ -26,12 +27,13 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
 
+use self::identity::{PgsqlIdentity, Told};
 use self::proof::authenticate;
 use self::welcome::{password_warnings, welcome};
-use super::acquire::sequences::Sequences;
-use super::plan::quoting::{ENCODING, told};
+use super::PendingLogin;
+use super::session::{PgsqlCore, PgsqlSession, shutdown};
+use super::state::SessionState;
 use super::worker::{PgsqlWorker, variables};
-use super::{PendingLogin, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::client_limits::Permit;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::Unavailable;
@@ -112,9 +114,9 @@ pub(crate) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         let client = link.peer_addr().host();
         ctx.logins.refusals.log(&client, &fields.message);
         ctx.note_refused_login(Protocol::Pgsql, &names[0], &client, &fields.message, cause);
-        ctx.stats(Protocol::Pgsql)
-            .denied_password
-            .add(u64::from(fields.kind() == ServerErrorKind::WrongPassword));
+        if fields.kind() == ServerErrorKind::WrongPassword {
+            ctx.stats(Protocol::Pgsql).denied_password.add(1);
+        }
         let event = AuditEvent::ConnectRefused;
         let names = names.each_ref().map(String::as_str);
         ctx.audit_as(&session, &link, event, names, &fields.message);
@@ -130,20 +132,10 @@ pub(crate) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         .await;
         return None;
     }
-    let state = SessionState {
-        settings: identity.start.clone(),
-        told_name: identity
-            .start
-            .get(APPLICATION_NAME)
-            .unwrap_or_default()
-            .as_bytes()
-            .into(),
-        sequences: Sequences::of(session.id()),
-        ..SessionState::default()
-    };
-    let mut client = Box::new(PgsqlSession::new(link, session, core, identity, state));
-    client.arm_timer();
-    Some(client)
+    let state = SessionState::new(session.id(), &identity.start);
+    Some(Box::new(PgsqlSession::new(
+        link, session, core, identity, state,
+    )))
 }
 
 /// Runs the login. `names` receives the user and the database that the client asks for.
@@ -269,10 +261,7 @@ async fn dialogue(
     let mut identity = PgsqlIdentity {
         worker,
         start,
-        has_legacy_strings: false,
-        encoding: Default::default(),
-        default_encoding: None,
-        is_welcome_guessed: false,
+        told: Told::default(),
         tunnel,
         _permits: permits,
     };
@@ -293,10 +282,8 @@ async fn dialogue(
     }
     core.account.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
-    identity.is_welcome_guessed =
-        welcome(link, session, &core, &identity, hostgroup, &mut out).await?;
-    identity.has_legacy_strings = told(&out, "standard_conforming_strings") == Some("off");
-    identity.note_encoding(told(&out, ENCODING));
+    let is_guessed = welcome(link, session, &core, &identity, hostgroup, &mut out).await?;
+    identity.told = Told::of_welcome(&out, &identity.start, is_guessed);
     out.extend(password_warnings(&core, hostgroup));
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
@@ -387,15 +374,10 @@ pub(crate) fn new_key(session: &SessionGuard) -> io::Result<[u8; 4]> {
     Ok(key)
 }
 
-/// Reads up to the startup packet. `None` = the client has gone, or only wanted to cancel.
-pub(crate) async fn await_startup(link: &mut Link, ctx: &Rc<WorkerContext>) -> Option<()> {
-    first_packets(link, ctx).await.ok()?.map(drop)
-}
-
 /// Answers the requests before the start-up packet, and returns that packet with the TLS
 /// configuration in use. Returns `None` after a cancel request. Inside TLS, only start-up packets
 /// and cancel requests are legal.
-async fn first_packets(
+pub(crate) async fn first_packets(
     link: &mut Link,
     ctx: &Rc<WorkerContext>,
 ) -> Result<Option<(StartupPacket, Option<Arc<ClientTls>>)>, Refused> {

@@ -62,7 +62,8 @@ pub(crate) async fn authenticate(
             .logins
             .challenge_only(config, Protocol::Pgsql, link, name)
     {
-        (account.user, method) = (user, AuthMethod::Scram);
+        account.user = user;
+        method = AuthMethod::Scram;
     }
     let secrets = worker.secrets(&account, &logins.secret);
     let mut auth = ServerAuth::start(

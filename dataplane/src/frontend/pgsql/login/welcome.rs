@@ -1,24 +1,20 @@
 //! The parameters that a client is told at its login.
 
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_errors::NodeError;
 use quorumsql_io::Link;
-use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
-use quorumsql_servers::backend::pgsql::{BackendError, ClientEncoding, ConnectionState};
+use quorumsql_servers::backend::pgsql::BackendError;
 use quorumsql_servers::pool::{AcquireError, KeyParts};
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 
 use super::Refused;
-use crate::frontend::pgsql::input::messages::MessageStep;
-use crate::frontend::pgsql::plan::quoting::{ENCODING, default_encoding, lexed_as};
-use crate::frontend::pgsql::run::Source;
+use super::identity::PgsqlIdentity;
+use crate::frontend::pgsql::session::{PgsqlCore, shutdown};
 use crate::frontend::pgsql::worker::{Welcome, variables};
-use crate::frontend::pgsql::{End, PgsqlCore, PgsqlIdentity, PgsqlSession, shutdown};
 use crate::session::parts::ServerAccount;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 
@@ -158,88 +154,5 @@ fn made_up_welcome(core: &PgsqlCore, identity: &PgsqlIdentity, out: &mut Vec<u8>
             .get(&name.to_ascii_lowercase())
             .unwrap_or(otherwise);
         backend::parameter_status(out, name.as_bytes(), value.as_bytes());
-    }
-}
-
-impl PgsqlSession {
-    /// Whether the session has not set `standard_conforming_strings` itself.
-    pub(crate) fn has_default_strings(&self) -> bool {
-        (self.state.settings.get("standard_conforming_strings")).is_none()
-    }
-
-    /// Whether a connection reads backslashes in strings otherwise than the client has been told.
-    #[inline]
-    pub(crate) fn expects_other_strings(&self, state: &ConnectionState) -> bool {
-        state.has_legacy_strings != self.identity.has_legacy_strings && self.has_default_strings()
-    }
-
-    /// Makes `told` a start-up parameter of the session, because the default of its role or database
-    /// has changed. So the session keeps its encoding, as on a server. Otherwise the server would
-    /// store other characters than the client has meant, and could end strings elsewhere.
-    #[cold]
-    pub(crate) fn keep_encoding(&mut self, told: ClientEncoding) {
-        let identity = &mut self.identity;
-        let account = &mut self.core.account;
-        let known = &mut *identity.worker.parameters.borrow_mut();
-        identity.default_encoding = None;
-        identity.start = identity.start.or_encoding(told.name()).shared(known);
-        self.state.settings = self.state.settings.or_encoding(told.name()).shared(known);
-        let former = account.key.parts().clone();
-        let name = (former.startup.iter()).filter(|(name, _)| name == APPLICATION_NAME);
-        let mut startup = identity.start.opening();
-        startup.extend(name.cloned());
-        account.key = account.pool.key(KeyParts { startup, ..former });
-    }
-
-    /// Ends the session if its connection would find other strings in the request than the driver
-    /// and the node have. A value could then run as code that no rule and no pin has seen.
-    #[cold]
-    pub(crate) fn pass_string_mode(&self, source: Source<'_>) -> ControlFlow<MessageStep> {
-        let has_backslash = match source {
-            Source::Query(bytes) | Source::Batch(bytes) => bytes.contains(&b'\\'),
-            Source::FunctionCall(_) => false,
-        };
-        let server = self.server.as_ref();
-        let differs = server.is_some_and(|server| {
-            let state = &server.conn.state;
-            self.expects_other_strings(state)
-                || default_encoding(state).is_some_and(|own| own != self.identity.encoding)
-        });
-        if !has_backslash || !differs {
-            return Continue(());
-        }
-        let text = "the statement has a backslash, and the server's standard_conforming_strings or \
-                    client_encoding is not the one that this session was told; connect again";
-        let fields = ErrorFields::fatal(NodeError::QuotingChanged.with(text));
-        Break(MessageStep::End(End::Fatal(fields)))
-    }
-}
-
-impl PgsqlIdentity {
-    /// Notes the `client_encoding` that the client is told at its login.
-    pub(crate) fn note_encoding(&mut self, name: Option<&str>) {
-        self.encoding = lexed_as(name);
-        let is_default = !self.is_welcome_guessed && self.start.get(ENCODING).is_none();
-        self.default_encoding = name.filter(|_| is_default).and_then(ClientEncoding::named);
-    }
-
-    /// The messages that correct the parameters that the login has guessed, from a connection
-    /// with the session's settings. Drivers convert times and escape strings by these parameters.
-    #[cold]
-    pub(crate) fn correct_welcome(&mut self, state: &ConnectionState) -> Vec<u8> {
-        self.is_welcome_guessed = false;
-        self.has_legacy_strings = state.has_legacy_strings;
-        self.encoding = default_encoding(state).unwrap_or(self.encoding);
-        self.default_encoding =
-            (state.login_encoding).filter(|_| self.start.get(ENCODING).is_none());
-        let mut corrections = Vec::new();
-        // The server may be a reader, whose role is not the session's.
-        for (name, value) in state
-            .reports()
-            .filter(|(name, _)| *name != b"in_hot_standby")
-        {
-            backend::parameter_status(&mut corrections, name, value);
-        }
-        corrections
     }
 }

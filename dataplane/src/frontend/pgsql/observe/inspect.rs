@@ -8,15 +8,17 @@ use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::pins::{Pin, PinTickets};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
+use crate::frontend::pgsql::acquire::pipelining::QueuedRequest;
+use crate::frontend::pgsql::attached::AttachedServer;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, PgsqlSession};
+use crate::frontend::pgsql::session::PgsqlSession;
 use crate::session::parts::describe_held;
 use crate::worker::inspect::{DomainUse, Inspect, OpenTransaction};
 
 impl Inspect for PgsqlSession {
     fn summary(&self) -> SessionSummary {
         let server = self.server.as_ref();
-        let queued = self.phase.queued().map(|queued| &queued.request);
+        let queued = self.phase.queued().map(QueuedRequest::request);
         let without_server = self.phase.waiting().or(queued);
         let running = server.filter(|server| server.conn.due.running().is_some());
         SessionSummary {
@@ -31,30 +33,24 @@ impl Inspect for PgsqlSession {
     }
 
     fn has_work(&self) -> bool {
-        self.phase.queued().is_some()
-            || self.server.as_ref().is_some_and(|server| {
-                let may_ask_for_number = server.pins.has(Pin::Sequence)
-                    && !self.is_held_by_cutover()
-                    && self.entry.was_just_active(self.core.ctx.ticker());
-                !server.is_idle() && !server.is_pinging() || may_ask_for_number
-            })
+        self.work().exists()
     }
 
     fn transaction(&self) -> Option<OpenTransaction> {
-        self.open_transaction()
+        self.work().open_transaction(&self.client.link)
     }
 
     fn use_of(&self, domain: ReplicationPair) -> DomainUse {
-        self.work_and_state_in(domain)
+        self.work().work_and_state_in(domain)
     }
 
     fn describe(&self, row: &mut SessionRow) {
-        row.command = if self.is_held_by_cutover() {
+        row.command = if self.phase.is_held() {
             "Connect"
         } else {
             "Sleep"
         };
-        row.tls = tls_version(&self.link);
+        row.tls = tls_version(&self.client.link);
         row.application_name = excerpt(
             self.state
                 .settings
@@ -63,10 +59,11 @@ impl Inspect for PgsqlSession {
                 .as_bytes(),
         );
         if let Some(queued) = self.phase.queued() {
-            row.command = queued.request.command();
-            let facts = queued.request.verdict.texts().next();
+            row.command = queued.request().command();
+            let facts = queued.request().verdict.texts().next();
             row.statement = facts.map(|facts| excerpt(&facts.digest_text));
-            (queued.place)
+            queued
+                .place()
                 .with_connection(|conn| describe_held(conn, &PinTickets::default(), &[], row));
         }
         let Some(AttachedServer {

@@ -5,6 +5,7 @@
 use std::rc::Rc;
 
 use quorumsql_config::Variables;
+use quorumsql_config::workload::Class;
 use quorumsql_errors::{NodeError, Sender};
 use quorumsql_io::Link;
 use quorumsql_io::ticker::micros;
@@ -18,13 +19,16 @@ use quorumsql_servers::pool::ServerRow;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
-use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{Bind, Format, FrontendMessage};
 
-use crate::frontend::pgsql::input::messages::{LONGEST, decode};
-use crate::frontend::pgsql::plan::{Planner, SentAs};
+use crate::frontend::pgsql::attached::{AttachedServer, is_in_batch};
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::input::ClientInput;
+use crate::frontend::pgsql::input::messages::decode;
+use crate::frontend::pgsql::phase::Phase;
+use crate::frontend::pgsql::plan::sender::{Planner, SentAs};
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, End, PgsqlCore};
+use crate::frontend::pgsql::session::{End, PgsqlCore};
 use crate::session::parts::{Log, SESSION_ENDED};
 use crate::worker::session::SessionEntry;
 
@@ -79,36 +83,39 @@ impl Planner<'_> {
     /// Starts the trace of a planned statement. `rule` is the column `log` of its rules.
     #[cold]
     pub(crate) fn log_plan(
-        self,
+        &self,
         variables: &Variables,
         sent_as: SentAs,
         text: (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) {
-        let Self { session, .. } = self;
         let kind = match sent_as {
             SentAs::Query => EventKind::Query,
             SentAs::Batch(..) => EventKind::Execute,
         };
-        match session.log().statement(variables, kind, text, rule) {
-            Some(statement) => session.log().plan(statement),
-            None => session.entry.log.rest(),
+        match self
+            .core
+            .log(self.entry)
+            .statement(variables, kind, text, rule)
+        {
+            Some(statement) => self.core.log(self.entry).plan(statement),
+            None => self.entry.log.rest(),
         }
     }
 
     /// Counts the first statement of a request that has failed before it was sent, with the time of
     /// its waits.
     #[cold]
-    pub(crate) fn count_unsent(self, request: &Request, error: &ErrorFields) {
-        let Self { session, config } = self;
+    pub(crate) fn count_unsent(&self, request: &Request, error: &ErrorFields) {
+        let config = self.config;
 
         let of_batch = || {
-            let input = session.input.bytes.as_ref()?;
-            let header = Header::decode(input, LONGEST).ok()??;
+            let input = self.client.input.bytes();
+            let header = self.client.input.header()?;
             let text = match decode(header, input).continue_value()? {
                 FrontendMessage::Parse(parse) => self.text(parse.sql, parse.parameter_types),
                 FrontendMessage::Bind(bind) => {
-                    Rc::clone(&session.prepared_statement(bind.statement)?.text)
+                    Rc::clone(&self.state.statement(self.server, bind.statement)?.text)
                 }
                 _ => return None,
             };
@@ -121,46 +128,50 @@ impl Planner<'_> {
             let hostgroup = (error.routine != Routine::Workload).then(|| request.route.hostgroup());
             let statement = (&*facts, request.admission.class());
             let started = micros().saturating_sub(request.waited);
-            (session.log()).count(config, hostgroup, statement, started, RowCounts::default());
+            self.core.log(self.entry).count(
+                config,
+                hostgroup,
+                statement,
+                started,
+                RowCounts::default(),
+            );
         }
     }
 }
 
-impl AttachedServer {
-    /// Notes that the planned statement goes to the server. Returns `is_logged` for its response.
-    #[inline]
-    pub(crate) fn log_sent(&self, log: &SessionLog, kind: EventKind) -> bool {
-        let mut is_logged = false;
-        log.with(|trace| {
-            is_logged = trace.start_planned(kind);
-            if is_logged {
-                trace.sent_to(self.conn.row().hostgroup(), self.conn.row().address());
-            }
-        });
-        is_logged
-    }
-
-    /// Notes that a portal is executed, perhaps long after its Bind. Returns `is_logged` for its
-    /// response.
-    #[inline]
-    pub(crate) fn log_execute(
-        &self,
-        core: &PgsqlCore,
-        entry: &SessionEntry,
-        bound: Option<&Statement>,
-    ) -> bool {
-        let Some(statement) = bound else {
-            return false;
-        };
-        if !entry.log.is_tracing() {
-            core.log(entry).plan(statement.clone());
+/// Notes that the planned statement goes to the server. Returns `is_logged` for its response.
+#[inline]
+pub(crate) fn log_sent(conn: &Connection, log: &SessionLog, kind: EventKind) -> bool {
+    let mut is_logged = false;
+    log.with(|trace| {
+        is_logged = trace.start_planned(kind);
+        if is_logged {
+            trace.sent_to(conn.row().hostgroup(), conn.row().address());
         }
-        entry.log.with(|trace| {
-            trace.start(statement.clone());
-            trace.sent_to(self.conn.row().hostgroup(), self.conn.row().address());
-        });
-        true
+    });
+    is_logged
+}
+
+/// Notes that a portal is executed, perhaps long after its Bind. Returns `is_logged` for its
+/// response.
+#[inline]
+pub(crate) fn log_execute(
+    conn: &Connection,
+    core: &PgsqlCore,
+    entry: &SessionEntry,
+    bound: Option<&Statement>,
+) -> bool {
+    let Some(statement) = bound else {
+        return false;
+    };
+    if !entry.log.is_tracing() {
+        core.log(entry).plan(statement.clone());
     }
+    entry.log.with(|trace| {
+        trace.start(statement.clone());
+        trace.sent_to(conn.row().hostgroup(), conn.row().address());
+    });
+    true
 }
 
 /// Logs the end of a session. `has_quit` is true if the client has sent Terminate.
@@ -219,4 +230,48 @@ pub(crate) fn count(
         }
     }
     timer.started + taken
+}
+
+/// Times a statement that begins now; `None` if statements are not timed.
+#[inline]
+pub(crate) fn start_timer(
+    config: &Snapshot,
+    facts: &Rc<KnownStatement>,
+    workload: Class,
+) -> Option<StatementTimer> {
+    config.pgsql.times_statements().then(|| StatementTimer {
+        facts: Rc::clone(facts),
+        workload,
+        started: micros(),
+        rows: RowCounts::default(),
+        reuses_plan: false,
+    })
+}
+
+/// Counts an error that the client gets for a statement.
+pub(crate) fn count_error(log: Log<'_>, fields: &ErrorFields) {
+    log.note_client_error(fields.sender, &fields.code, &fields.message);
+}
+
+/// Ends the trace if the session is idle. Called after each event.
+#[cold]
+pub(crate) fn log_rest(
+    log: &SessionLog,
+    input: &ClientInput,
+    server: Option<&AttachedServer>,
+    phase: &Phase,
+) {
+    let due = server.map(|server| &server.conn.due);
+    // A statement that waits is still in the input.
+    let awaits_client = input.is_empty() && due.is_none_or(|due| due.is_empty());
+    let is_in_batch = is_in_batch(server) || matches!(phase, Phase::Local(_));
+    if awaits_client && !is_in_batch {
+        return log.rest();
+    }
+    log.with(|trace| {
+        trace.log_answered();
+        if awaits_client {
+            trace.forget_wait();
+        }
+    });
 }

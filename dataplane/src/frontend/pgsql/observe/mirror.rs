@@ -19,17 +19,19 @@ use quorumsql_servers::backend::pgsql::{
 };
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Bind};
 use quorumsql_wire::pgsql::scanner::MessagePart;
-use quorumsql_wire::sql::Effects;
 
 use crate::frontend::pgsql::answer::settle::rows_of;
-use crate::frontend::pgsql::failure::failover::ask_before_cancel;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::input::cancel::ask_before_cancel;
+use crate::frontend::pgsql::plan::sharing::judge_text;
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::state::{Portals, SessionState};
 use crate::frontend::pgsql::worker::PgsqlWorker;
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, SessionState};
 use crate::mirror::{self, Client};
 use crate::session::parts::{Mirror, Scope};
 use crate::worker::WorkerContext;
@@ -45,156 +47,142 @@ pub(crate) struct PgsqlCopy {
     messages: Vec<u8>,
 }
 
-impl AttachedServer {
-    /// Whether a statement may mean something else without the session's state on this connection.
-    /// A copy that lacks a temporary table would use the permanent table of that name.
-    fn has_own_state(&self) -> bool {
-        const UNCHECKED: PinSet = PinSet::of(&[Pin::Unchecked]);
-        let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
-        pins.into_iter().any(|pin| self.pins.has(pin))
-            || self.pins.has_hidden_state()
-            || self.check.has_unknown_settings()
-            // A pinned session keeps the settings that dynamic SQL has made in earlier
-            // transactions.
-            || self.conn.state.residue.exists() && self.pins.without(UNCHECKED).has_state()
-            || !self.transaction.local.is_empty()
-    }
+/// Whether a statement on a connection was mirrored, so that a response may have a capture.
+#[derive(Default)]
+pub(crate) struct Mirroring(bool);
 
-    /// Notes whether a text that is sent now sets the transaction's mode, or runs code that may
-    /// leave something for the transaction. Without a `judgement` every function may.
+impl Mirroring {
     #[inline]
-    pub(crate) fn note_local_settings(
-        &mut self,
-        text: &KnownStatement,
-        judgement: Option<&CodeEffects>,
-    ) {
-        let calls = text.effects.contains(Effects::CALLS_UNKNOWN);
-        self.transaction.has_local_settings |= judgement
-            .map_or(calls, |code| code.sets_locally || code.may_leave_state())
-            || text.effects.contains(Effects::TRANSACTION_SETTING)
-            || text.begins() && raises_isolation(text);
-    }
-
-    /// Adds bytes from the server to the capture: the start of a `message`, or with `None` its
-    /// continuation.
-    #[cold]
-    pub(crate) fn tally_for_mirror(&mut self, message: Option<u8>, body: &[u8]) {
-        let head = self.conn.due.head_mut();
-        if let Some(capture) = head.and_then(|head| head.mirrored.as_mut()) {
-            match message {
-                Some(message) => note_message(&mut capture.tally, message, body),
-                None => capture.tally.add_bytes(body),
-            }
-        }
-    }
-
-    /// Starts to capture the request's latest statement, if the rules want a copy.
-    fn capture(
-        &mut self,
-        scope: Scope<'_>,
-        facts: &Rc<KnownStatement>,
-        is_whole: bool,
-    ) -> Option<Box<Capture>> {
-        let plan = self.request.mirror.clone()?;
-        // A table that is dropped at COMMIT pins nothing.
-        let may_have_table = self.transaction.has_ddl;
-        let cannot = !is_whole
-            || may_have_table
-            || self.transaction.has_local_settings
-            || self.conn.status == TransactionStatus::Failed;
-        self.has_mirrored = true;
-        Mirror::<PgsqlCopy>::capture(scope, plan, facts, cannot)
-    }
-
-    /// Starts to capture a Query whose text on the server is `sent`.
-    #[cold]
-    pub(crate) fn capture_query(
-        &mut self,
-        scope: Scope<'_>,
-        facts: &Rc<KnownStatement>,
-        sent: &[u8],
-    ) -> Option<Box<Capture>> {
-        let mut capture = self.capture(scope, facts, true)?;
-
-        frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
-        Some(capture)
-    }
-
-    /// Starts to capture a Bind whose portal has been noted. `is_whole` is true if all its values
-    /// have arrived.
-    #[cold]
-    pub(crate) fn capture_bind(
-        &mut self,
-        scope: Scope<'_>,
-        state: &SessionState,
-        bind: &Bind<'_>,
-        is_whole: bool,
-    ) {
-        let last = state.portals.last();
-        let Some(portal) = last.filter(|portal| *portal.name == *bind.portal) else {
-            return;
-        };
-        let text = Rc::clone(&portal.text);
-        let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
-        let Some(mut capture) = self.capture(scope, &text.scanned, is_whole) else {
-            return;
-        };
-        let out = &mut capture.messages;
-        frontend::parse(out, b"", capture.plan.sql_or(&text.sql), &text.types);
-        frontend::bind(out, b"", b"", bind.rest);
-        frontend::execute(out, b"", 0);
-        frontend::sync(out);
-        if let Some(portal) = state.portals.last() {
-            portal.mirrored.set(Some(capture));
-        }
-    }
-
-    /// Queues the copy of an answered statement. Only now is it known how the earlier statements of
-    /// its batch have changed the session.
-    #[cold]
-    pub(crate) fn end_mirror(
-        &self,
-        core: &PgsqlCore,
-        state: &SessionState,
-        worker: &PgsqlWorker,
-        config: &Snapshot,
-        mut capture: Capture,
-    ) {
-        if self.has_own_state() {
-            return core.stats().mirror_skipped.add(1);
-        }
-        if self.request.writes_implicitly() {
-            let plan = Rc::make_mut(&mut capture.plan);
-            assume_write(&config.pgsql, plan, self.conn.hostgroup());
-        }
-        let mut names = core.account.login.names.clone();
-        names.add_those_of(&capture.facts.changes);
-        let copy = PgsqlCopy {
-            settings: state.settings.clone(),
-            defined: state.made_names.clone(),
-            names,
-            messages: std::mem::take(&mut capture.messages),
-        };
-        let judgement = self.judge_text(core, config, &capture.facts);
-        let original = (capture, self.conn.server());
-        worker.mirror.submit(
-            core.scope(),
-            &core.account,
-            original,
-            copy,
-            judgement.may_leave_state()
-                || self.pins.has_unseen_state()
-                || self.request.verdict.basis.is_provisional(),
-        );
+    pub(crate) fn is_on(&self) -> bool {
+        self.0
     }
 }
 
-/// Whether a BEGIN asks for more than READ COMMITTED, which Npgsql names in every BEGIN.
-pub(crate) fn raises_isolation(begin: &KnownStatement) -> bool {
-    let mut words = begin.digest_text.split(|byte| !byte.is_ascii_alphabetic());
-    words.any(|word| {
-        word.eq_ignore_ascii_case(b"serializable") || word.eq_ignore_ascii_case(b"repeatable")
-    })
+/// Whether a statement may mean something else without the session's state on this connection.
+/// A copy that lacks a temporary table would use the permanent table of that name.
+fn has_own_state(server: &AttachedServer) -> bool {
+    const UNCHECKED: PinSet = PinSet::of(&[Pin::Unchecked]);
+    let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
+    pins.into_iter().any(|pin| server.pins.has(pin))
+            || server.pins.has_hidden_state()
+            || server.check.has_unknown_settings()
+            // A pinned session keeps the settings that dynamic SQL has made in earlier
+            // transactions.
+            || server.conn.state.residue.exists() && server.pins.without(UNCHECKED).has_state()
+            || server.transaction.settings.has_local()
+}
+
+/// Starts to capture the request's latest statement, if the rules want a copy.
+fn start_capture(
+    server: &mut AttachedServer,
+    scope: Scope<'_>,
+    facts: &Rc<KnownStatement>,
+    is_whole: bool,
+) -> Option<Box<Capture>> {
+    let plan = server.request.mirror.clone()?;
+    // A table that is dropped at COMMIT pins nothing.
+    let may_have_table = server.transaction.schema.may_have_changed();
+    let cannot = !is_whole
+        || may_have_table
+        || server.transaction.settings.may_have_local()
+        || server.conn.status == TransactionStatus::Failed;
+    server.mirroring = Mirroring(true);
+    Mirror::<PgsqlCopy>::capture(scope, plan, facts, cannot)
+}
+
+/// Starts to capture a Query whose text on the server is `sent`.
+#[cold]
+pub(crate) fn capture_query(
+    server: &mut AttachedServer,
+    scope: Scope<'_>,
+    facts: &Rc<KnownStatement>,
+    sent: &[u8],
+) -> Option<Box<Capture>> {
+    let mut capture = start_capture(server, scope, facts, true)?;
+
+    frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
+    Some(capture)
+}
+
+/// Starts to capture a Bind whose portal has been noted. `is_whole` is true if all its values
+/// have arrived.
+#[cold]
+pub(crate) fn capture_bind(
+    server: &mut AttachedServer,
+    scope: Scope<'_>,
+    portals: &Portals,
+    bind: &Bind<'_>,
+    is_whole: bool,
+) {
+    let last = portals.last();
+    let Some(portal) = last.filter(|portal| *portal.name == *bind.portal) else {
+        return;
+    };
+    let text = Rc::clone(&portal.text);
+    let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
+    let Some(mut capture) = start_capture(server, scope, &text.scanned, is_whole) else {
+        return;
+    };
+    let out = &mut capture.messages;
+    frontend::parse(out, b"", capture.plan.sql_or(&text.sql), &text.types);
+    frontend::bind(out, b"", b"", bind.rest);
+    frontend::execute(out, b"", 0);
+    frontend::sync(out);
+    if let Some(portal) = portals.last() {
+        portal.mirrored.set(Some(capture));
+    }
+}
+
+/// Queues the copy of an answered statement. Only now is it known how the earlier statements of
+/// its batch have changed the session.
+#[cold]
+pub(crate) fn end_mirror(
+    server: &AttachedServer,
+    core: &PgsqlCore,
+    state: &SessionState,
+    worker: &PgsqlWorker,
+    config: &Snapshot,
+    mut capture: Capture,
+) {
+    if has_own_state(server) {
+        return core.stats().mirror_skipped.add(1);
+    }
+    if server.request.writes_implicitly() {
+        let plan = Rc::make_mut(&mut capture.plan);
+        assume_write(&config.pgsql, plan, server.conn.hostgroup());
+    }
+    let mut names = core.account.login.names.clone();
+    names.add_those_of(&capture.facts.changes);
+    let copy = PgsqlCopy {
+        settings: state.settings.clone(),
+        defined: state.made_names.clone(),
+        names,
+        messages: std::mem::take(&mut capture.messages),
+    };
+    let judgement = judge_text(server, core, config, &capture.facts);
+    let original = (capture, server.conn.server());
+    worker.mirror.submit(
+        core.scope(),
+        &core.account,
+        original,
+        copy,
+        judgement.may_leave_state()
+            || server.pins.has_unseen_state()
+            || server.request.verdict.basis.is_provisional(),
+    );
+}
+
+/// Adds bytes from the server to the capture: the start of a `message`, or with `None` its
+/// continuation.
+#[cold]
+pub(crate) fn tally_for_mirror(conn: &mut Connection, message: Option<u8>, body: &[u8]) {
+    let head = conn.due.head_mut();
+    if let Some(capture) = head.and_then(|head| head.mirrored.as_mut()) {
+        match message {
+            Some(message) => note_message(&mut capture.tally, message, body),
+            None => capture.tally.add_bytes(body),
+        }
+    }
 }
 
 fn note_message(tally: &mut SummaryBuilder, message: u8, body: &[u8]) {

@@ -5,12 +5,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
-use quorumsql_errors::NodeError;
 use quorumsql_policy::pipeline::attempts::Failure;
-use quorumsql_policy::pipeline::{Action, rewrite};
+use quorumsql_policy::pipeline::{Action, Plan};
 use quorumsql_policy::workload::Ticket;
-use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
-use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
@@ -18,19 +16,16 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
-use super::begin::tag_of;
-use super::local::{LocalBatch, empty_tag};
+use super::local::LocalBatch;
 use super::names::LeadingNames;
-use super::quoting::escaped_quote;
-use super::sharing::with_types;
-use super::{Planner, SentAs, run_or_error};
+use super::sender::{Planner, SentAs};
+use super::{Planning, run_or_error};
+use crate::frontend::pgsql::SMALL_MESSAGE;
 use crate::frontend::pgsql::input::messages::{
-    Handled, LONGEST, MessageStep, Passing, decode, drop_message,
+    LONGEST, MessageStep, decode, drop_message, executions, or_refuse,
 };
+use crate::frontend::pgsql::phase::Stop;
 use crate::frontend::pgsql::request::{Binds, Opening, Request, Writes};
-use crate::frontend::pgsql::run::{Progress, Source};
-use crate::frontend::pgsql::send::unnamed::executions;
-use crate::frontend::pgsql::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::session::parts::{Admission, retry_after};
 
 /// The facts about the input up to the end of the batch.
@@ -50,45 +45,12 @@ struct BatchFacts {
     leading: LeadingNames,
 }
 
-impl PgsqlIdentity {
-    /// A new prepared statement with this text.
-    pub(crate) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
-        if text.needs_no_description() {
-            self.worker.registry.borrow_mut().plain(text)
-        } else {
-            PreparedStatement::new(text)
-        }
-    }
-}
-
-impl PgsqlSession {
-    /// Handles Parse, Bind, Describe, Execute and Close.
-    pub(crate) fn on_batch_message(
-        &mut self,
-        config: &Rc<Snapshot>,
-        header: Header,
-        input: &[u8],
-    ) -> Handled {
-        if !self.is_in_batch() {
-            if self.phase.waiting().is_none() {
-                self.state.flags.current = self.state.flags.next;
-            }
-            if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
-                self.answer_alone(config, header, input)?;
-            }
-            self.run(Progress::Request(config, header, Source::Batch(input)))?;
-        } else if config.pgsql.workload.is_some() && header.tag == b'E' {
-            self.admit_late_search(config, header, input)?;
-        }
-        self.send_message(config, header, input)
-    }
-
+impl Planning<'_> {
     /// Answers a batch's first message without a server if it is a Close of a statement, or a Parse
     /// of BEGIN, COMMIT or the like. A client that prepares those one by one on many connections
     /// (pgbench) would otherwise wait for connections that its own transactions hold.
-    fn answer_alone(
+    pub(crate) fn answer_alone(
         &mut self,
-        config: &Snapshot,
         header: Header,
         input: &[u8],
     ) -> ControlFlow<MessageStep> {
@@ -98,19 +60,19 @@ impl PgsqlSession {
             }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
-                    && self.input.scan.is_none()
+                    && self.client.input.scan().is_none()
                     && !self.state.statements.contains_key(parse.name) =>
             {
-                let text = self.planner(config).text(parse.sql, parse.parameter_types);
+                let text = self.planner().text(parse.sql, parse.parameter_types);
                 if !text.needs_no_description()
-                    || !self.state.has_room_for(parse.name, &text, config)
+                    || !self.state.has_room_for(parse.name, &text, self.config)
                 {
                     return Continue(());
                 }
                 self.state
                     .statements
                     .insert(parse.name.into(), self.identity.new_statement(text));
-                self.encode_to_client(backend::parse_complete);
+                self.client.encode(&self.core.ctx, backend::parse_complete);
             }
             _ => return Continue(()),
         }
@@ -118,12 +80,8 @@ impl PgsqlSession {
     }
 
     /// Reads ahead through the batch and plans it.
-    pub(crate) fn plan_batch(
-        &mut self,
-        config: &Snapshot,
-        header: Header,
-        input: &[u8],
-    ) -> ControlFlow<MessageStep, Request> {
+    pub(super) fn plan_batch(&mut self, input: &[u8]) -> ControlFlow<Stop, Request> {
+        let config = self.config;
         let BatchFacts {
             mut request,
             first,
@@ -132,7 +90,7 @@ impl PgsqlSession {
             has_execute,
             portal,
             mut leading,
-        } = self.planner(config).look_ahead(input)?;
+        } = self.planner().look_ahead(input).map_break(Stop::Over)?;
         // The batch names only portals or unknown statements. The server reports any error itself.
         let Some(first) = first else {
             let mut request = Request {
@@ -154,38 +112,27 @@ impl PgsqlSession {
             SentAs::Batch(request.class, request.effects)
         };
         let runs = !request.only_prepares();
+        let Plan {
+            action, next_flag, ..
+        } = self.planner().plan_prepared(&first, sent_as);
         if runs {
-            self.state.flags.next = 0;
+            self.state.flags.set_next(next_flag);
         }
-        let action = self.plan_prepared(config, &first, sent_as, runs);
-        if let (Action::Answer(text), true) = (&action, self.server.is_none() && others.is_empty())
+        if let Action::Answer(text) = &action
+            && self.server.is_none()
+            && others.is_empty()
         {
-            let notice = Some(ErrorFields::notice(&**text));
-            let tag = empty_tag(&first.scanned.verb());
-            self.phase = Phase::Local(Box::new(LocalBatch {
-                text: first,
-                tag,
-                notice,
-                begin: None,
-                has_changed_status: false,
-            }));
-            return Break(MessageStep::Pass(Passing::default()));
+            let notice = ErrorFields::notice(&**text);
+            return Break(Stop::Local(LocalBatch::of_rule(first, notice)));
         }
-        let mut run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
-        if self.planner(config).wants_deferred(request.class)
+        let mut run = or_refuse(run_or_error(action, &first.scanned)).map_break(Stop::Over)?;
+        if self.planner().wants_deferred(request.class)
             && runs
             && let Some(begin) = self
-                .planner(config)
+                .planner()
                 .defer_begin((&first.sql, &first.scanned), &mut run)
         {
-            self.phase = Phase::Local(Box::new(LocalBatch {
-                text: first,
-                tag: tag_of(&begin).into(),
-                notice: None,
-                begin: Some(begin),
-                has_changed_status: false,
-            }));
-            return Break(MessageStep::Pass(Passing::default()));
+            return Break(Stop::Local(LocalBatch::of_begin(first, begin)));
         }
         request.follow(&mut run, &first.scanned, &config.pgsql.variables);
         if !runs {
@@ -203,28 +150,27 @@ impl PgsqlSession {
             .chain(&others)
             .any(|text| text.scanned.sets_context() && (has_unknown || !sets_locally(text)));
         request.evaluated = Some(Rc::clone(&first));
-        if !runs && self.begin.is_none() {
+        if !runs && !self.transaction.is_deferred() {
             request.admission.exempt();
         }
         if others.is_empty() {
             if request.class == first.scanned.class {
                 request.writes = Writes::planned(&first.scanned);
             }
-            request.place_set(&self.core.ctx, &self.state, &self.identity, &first.scanned);
+            request.place_set(&self.core.ctx, self.state, self.identity, &first.scanned);
             if let Some(policy) = &run.cache {
                 request.cache = self
-                    .planner(config)
+                    .planner()
                     .cached_batch(**policy, &first, input)
                     .unwrap_or_default();
             }
         } else {
             if !is_read_only {
-                self.planner(config)
-                    .route_by_all(&mut request, &first, &others);
+                self.planner().route_by_all(&mut request, &first, &others);
             }
             if runs {
-                self.planner(config).delay_by_all(&mut request, &others);
-                self.planner(config).admit_by_all(&mut request, &others);
+                self.planner().delay_by_all(&mut request, &others);
+                self.planner().admit_by_all(&mut request, &others);
             }
         }
         if !has_execute && !has_unknown {
@@ -234,14 +180,6 @@ impl PgsqlSession {
             request.note_text(&text.scanned);
         }
         Continue(request)
-    }
-
-    /// The statement that `name` will denote once all messages sent so far are answered.
-    pub(crate) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
-        match &self.server {
-            Some(server) => server.conn.due.resolve(&self.state.statements, name),
-            None => self.state.statements.get(name),
-        }
     }
 }
 
@@ -272,7 +210,8 @@ impl BatchFacts {
     }
 
     fn add_unknown(&mut self) {
-        (self.request.class, self.has_unknown) = (StatementClass::Other, true);
+        self.request.class = StatementClass::Other;
+        self.has_unknown = true;
         self.request.is_harmless = false;
         self.leading.add_unknown();
     }
@@ -295,23 +234,9 @@ impl BatchFacts {
     }
 }
 
-/// PostgreSQL's error for a statement that was not prepared.
-pub(crate) fn unknown_statement(name: &[u8]) -> ErrorFields {
-    let text = if name.is_empty() {
-        "unnamed prepared statement does not exist".to_owned()
-    } else {
-        format!(
-            "prepared statement \"{}\" does not exist",
-            String::from_utf8_lossy(name)
-        )
-    };
-    ErrorFields::error(NodeError::UnknownStatement.with(text))
-}
-
 impl Planner<'_> {
     /// Collects the batch's statements and their effects, without consuming the input.
-    fn look_ahead(self, input: &[u8]) -> ControlFlow<MessageStep, BatchFacts> {
-        let Self { session, .. } = self;
+    fn look_ahead(&self, input: &[u8]) -> ControlFlow<MessageStep, BatchFacts> {
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
         let mut at = 0;
@@ -339,7 +264,8 @@ impl Planner<'_> {
                     let start = at;
                     for execution in executions(&text, &input[start..]) {
                         at += execution.size;
-                        (has_bound, facts.has_execute) = (true, true);
+                        has_bound = true;
+                        facts.has_execute = true;
                         facts.leading.add(&text.scanned, None);
                     }
                     parsed.push((parse.name, text));
@@ -356,7 +282,7 @@ impl Planner<'_> {
                 Continue(FrontendMessage::Execute { portal, .. }) => {
                     facts.has_execute = true;
                     facts.portal =
-                        (session.state.portals.iter()).position(|it| *it.name == *portal);
+                        (self.state.portals.iter()).position(|known| *known.name == *portal);
                     None
                 }
                 Continue(FrontendMessage::Describe(..) | FrontendMessage::Close(..)) => None,
@@ -369,7 +295,7 @@ impl Planner<'_> {
                     .map(|(_, text)| text);
                 // An unknown name is either a statement that only the server knows, which may do
                 // anything, or an error.
-                match in_batch.or_else(|| Some(&session.prepared_statement(name)?.text)) {
+                match in_batch.or_else(|| Some(&self.state.statement(self.server, name)?.text)) {
                     Some(text) => {
                         facts.add(text);
                         if let Some(bind) = &bind {
@@ -386,61 +312,5 @@ impl Planner<'_> {
         }
         facts.add_unknown();
         Continue(facts)
-    }
-
-    /// The text that a Parse of `sql` with these `types` prepares, after any rewrite by rules.
-    #[inline]
-    pub(crate) fn text(self, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
-        let Self { session, config } = self;
-        let text = self.shared_text(sql, types, None);
-        let start = (session.entry.id(), session.state.flags.current);
-        if let Some(sql) =
-            session
-                .core
-                .rewrite_prepared(&config.pgsql, start, &text.sql, &text.scanned)
-        {
-            return self.shared_text(&sql, &text.types, Some(&text));
-        }
-        text
-    }
-
-    /// The worker's shared copy of `sql` with these `types`, scanned only once. `written` is the
-    /// client's text if rules have rewritten it to `sql`.
-    fn shared_text(
-        self,
-        sql: &[u8],
-        types: &[u8],
-        written: Option<&StatementText>,
-    ) -> Rc<StatementText> {
-        let Self { session, .. } = self;
-        let mode = session.mode_of(sql);
-        let original = written.map(|text| &*text.sql);
-        // The look-ahead has usually found the text already, and the registry keeps no long one.
-        if let Some(server) = &session.server
-            && let Some(last) = &server.request.evaluated
-            && last.is((sql, mode), original, types)
-        {
-            return Rc::clone(last);
-        }
-        let describe = || StatementText {
-            id: next_id(),
-            sql: (session.input.scan.as_ref())
-                .and_then(|scan| scan.take_copy(sql))
-                .unwrap_or_else(|| sql.into()),
-            types: types.into(),
-            encoding: mode.encoding.map(Into::into),
-            has_backslash_escapes: mode.has_backslash_escapes,
-            has_escaped_quote: escaped_quote(sql).is_some(),
-            scanned: match (with_types(self.scan(sql), types), written) {
-                (sent, Some(text)) => rewrite::remember(&sent, &text.sql, Rc::clone(&text.scanned)),
-                (sent, None) => sent.kept(),
-            },
-        };
-        session
-            .identity
-            .worker
-            .registry
-            .borrow_mut()
-            .text((sql, mode), original, types, describe)
     }
 }

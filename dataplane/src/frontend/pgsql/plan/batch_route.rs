@@ -10,7 +10,7 @@ use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Transaction};
 
-use super::Planner;
+use super::sender::Planner;
 use crate::frontend::pgsql::request::Request;
 use crate::session::parts::Route;
 
@@ -61,19 +61,19 @@ impl Planner<'_> {
     /// only if it may run every statement.
     #[inline(never)]
     pub(crate) fn route_by_all(
-        self,
+        &self,
         request: &mut Request,
         first: &StatementText,
         others: &[Rc<StatementText>],
     ) {
-        let Self { session, config } = self;
+        let config = self.config;
         // A transaction runs where its BEGIN is routed, whether or not the BEGIN comes alone.
-        let is_tied = session.server.is_some() || session.begin.is_some() || request.begins();
+        let is_tied = self.server.is_some() || self.transaction.opens_with(request);
         if is_tied && request.route.read().writer.is_none() {
             return;
         }
         let side = &config.pgsql;
-        let default = session.core.default_hostgroup.get();
+        let default = self.core.default_hostgroup.get();
 
         // Skip statements that are refused or answered by a rule: they are handled in their turn.
         let plans: Vec<(&StatementFacts, Run)> = (others.iter())
@@ -107,8 +107,8 @@ impl Planner<'_> {
 
     /// Delays a batch once, by the longest delay of its statements.
     #[inline(never)]
-    pub(crate) fn delay_by_all(self, request: &mut Request, others: &[Rc<StatementText>]) {
-        let Self { config, .. } = self;
+    pub(crate) fn delay_by_all(&self, request: &mut Request, others: &[Rc<StatementText>]) {
+        let config = self.config;
         let variables = config.variables(Protocol::Pgsql);
         let may_wait = |text: &&Rc<StatementText>| {
             config.pgsql.rules.delays() || variables.query_delay > 0 || text.scanned.hints.is_some()
@@ -121,12 +121,12 @@ impl Planner<'_> {
 
     /// Lets a batch be admitted once, as its statement with the lowest priority.
     #[inline(never)]
-    pub(crate) fn admit_by_all(self, request: &mut Request, others: &[Rc<StatementText>]) {
-        let Self { session, config } = self;
+    pub(crate) fn admit_by_all(&self, request: &mut Request, others: &[Rc<StatementText>]) {
+        let config = self.config;
         let Some(rows) = &config.pgsql.workload else {
             return;
         };
-        let of_user = session.core.default_hostgroup.workload_class();
+        let of_user = self.core.default_hostgroup.workload_class();
         let tickets = others.iter().filter_map(|text| {
             let class = class(of_user, &text.scanned, &self.preview_rules(text));
             Ticket::new(rows, class, &text.scanned)

@@ -1,4 +1,4 @@
-//! A [deferred BEGIN](crate::session::parts::DeferredBegin) of a PostgreSQL session.
+//! Decides whether a BEGIN is [deferred](crate::session::parts::DeferredBegin).
 
 use std::rc::Rc;
 
@@ -7,7 +7,8 @@ use quorumsql_policy::pipeline::Run;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Dialect, StatementClass, Transaction, lexemes};
 
-use super::Planner;
+use super::sender::Planner;
+use crate::frontend::pgsql::attached::is_in_batch;
 use crate::session::parts::DeferredBegin;
 
 /// The command tag with which a server would answer `begin`.
@@ -34,28 +35,28 @@ impl Planner<'_> {
     /// Whether a statement is a BEGIN that is worth deferring: for a workload limit, or because
     /// the custom settings of the transaction's first statement decide which connections fit.
     #[inline]
-    pub(crate) fn wants_deferred(self, class: StatementClass) -> bool {
-        let Self { session, config } = self;
-        let account = &session.core.account;
+    pub(crate) fn wants_deferred(&self, class: StatementClass) -> bool {
+        let config = self.config;
+        let account = &self.core.account;
         matches!(
             class,
             StatementClass::Transaction(Transaction::Begin { .. })
         ) && (DeferredBegin::is_wanted(&config.pgsql, class)
-            || session.server.is_none()
-                && (session.identity.worker.names).exceed(&account.key, &account.login))
+            || self.server.is_none()
+                && (self.identity.worker.names).exceed(&account.key, &account.login))
     }
 
     /// Defers a BEGIN until the transaction's first statement. Returns `None` if a server must
     /// answer the BEGIN.
     #[inline(never)]
     pub(crate) fn defer_begin(
-        self,
+        &self,
         text: (&[u8], &Rc<KnownStatement>),
         run: &mut Run,
     ) -> Option<Box<DeferredBegin>> {
-        let Self { session, config } = self;
-        let is_open = session.status() != TransactionStatus::Idle || session.is_in_batch();
-        let user = (&session.core.default_hostgroup, session.server.is_some());
+        let config = self.config;
+        let is_open = self.status() != TransactionStatus::Idle || is_in_batch(self.server);
+        let user = (&self.core.default_hostgroup, self.server.is_some());
         (!is_open).then(|| DeferredBegin::new((Dialect::Pgsql, &config.pgsql), text, user, run))?
     }
 }

@@ -4,6 +4,7 @@
 //! arrived completely. The session must hold no connection, so it is neither pinned nor in a
 //! transaction.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
@@ -11,16 +12,22 @@ use quorumsql_errors::NodeError;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::cache::{CacheKey, CachePolicy, Timeout, TimeoutKind};
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pins::PinSet;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
+use quorumsql_wire::sql::Effects;
 
-use super::Planner;
+use super::Planning;
+use super::sender::Planner;
 use crate::frontend::drive::BACKLOG;
-use crate::frontend::pgsql::AttachedServer;
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::input::cancel::timeout_error;
 use crate::frontend::pgsql::input::messages::{LONGEST, decode};
-use crate::session::parts::{Cache, Scope};
+use crate::frontend::pgsql::phase::Stop;
+use crate::frontend::pgsql::request::Request;
+use crate::session::parts::{Cache, CacheLookup, Scope, Wait};
 
 /// The data needed to answer a request from the cache.
 #[derive(Debug)]
@@ -54,7 +61,7 @@ pub(crate) enum Unnamed {
 
 /// A batch of the form `[Parse] Bind [Describe] Execute Sync`.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct Execution<'a> {
+pub(crate) struct WholeBatch<'a> {
     /// The batch parses the unnamed statement.
     pub(crate) parses: bool,
     pub(crate) statement: &'a [u8],
@@ -66,7 +73,7 @@ pub(crate) struct Execution<'a> {
     pub(crate) length: usize,
 }
 
-impl<'a> Execution<'a> {
+impl<'a> WholeBatch<'a> {
     /// Returns `None` if the batch at the start of `input` has another form, or is incomplete.
     pub(crate) fn read(input: &'a [u8]) -> Option<Self> {
         let mut length = 0;
@@ -111,14 +118,6 @@ impl<'a> Execution<'a> {
     }
 }
 
-pub(crate) fn timeout_error(kind: TimeoutKind) -> NodeError {
-    if kind == TimeoutKind::Node {
-        NodeError::QueryTimeout
-    } else {
-        NodeError::StatementTimeout
-    }
-}
-
 /// The row count of an answer that holds only one result and ends outside a transaction. Returns
 /// `None` for any other answer.
 fn rows_of(mut answer: &[u8]) -> Option<u64> {
@@ -136,19 +135,55 @@ fn rows_of(mut answer: &[u8]) -> Option<u64> {
     }
 }
 
-impl AttachedServer {
-    /// Records the `parts` of the answer that go to the client, and stores the answer once it is
-    /// complete.
+/// Records the `parts` of the answer that go to the client, and stores the answer once it is
+/// complete.
+#[inline(never)]
+pub(crate) fn store_result(
+    cache: &mut Cache<CachedRequest>,
+    conn: &Connection,
+    pins: PinSet,
+    scope: Scope<'_>,
+    parts: [&[u8]; 2],
+) {
+    for part in parts {
+        cache.record(scope, part);
+    }
+    if conn.due.is_idle() {
+        let has_state = !pins.is_empty();
+        cache.store(scope, |bytes, _| rows_of(bytes).filter(|_| !has_state));
+        cache.leave();
+    }
+}
+
+impl Planning<'_> {
+    /// Answers a judged request from the cache, or lets it wait for an identical request's result.
+    /// Continues if a server must run the request.
     #[inline(never)]
-    pub(crate) fn store_result(&mut self, scope: Scope<'_>, parts: [&[u8]; 2]) {
-        let cache = &mut self.request.cache;
-        for part in parts {
-            cache.record(scope, part);
-        }
-        if self.conn.due.is_idle() {
-            let has_state = !self.pins.is_empty();
-            cache.store(scope, |bytes, _| rows_of(bytes).filter(|_| !has_state));
-            cache.leave();
+    pub(crate) fn pass_cache(&mut self, request: &mut Request) -> ControlFlow<Stop> {
+        // The judge step has removed this effect if the called functions cannot write.
+        let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
+        let has_effects =
+            may_write || request.verdict.may_leave_state() || request.verdict.may_read_last_id;
+        let Request {
+            cache,
+            route,
+            attempts,
+            ..
+        } = &mut *request;
+        match cache.look_up(
+            self.core.scope(),
+            &self.config.pgsql,
+            route,
+            attempts,
+            has_effects,
+        ) {
+            CacheLookup::Miss => Continue(()),
+            CacheLookup::Hit(result) => Break(Stop::Over(self.send_cached(request, &result))),
+            CacheLookup::Wait => Break(Stop::Wait(Wait::CachedResult)),
+            CacheLookup::TimedOut(kind) => {
+                let fields = ErrorFields::error(timeout_error(kind));
+                Break(Stop::refuse(fields))
+            }
         }
     }
 }
@@ -157,7 +192,7 @@ impl Planner<'_> {
     /// The cache state for a Query, or `None` if the Query may not use the cache.
     #[inline(never)]
     pub(crate) fn cached_query(
-        self,
+        &self,
         policy: CachePolicy,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         header: Header,
@@ -175,21 +210,24 @@ impl Planner<'_> {
     /// `text`.
     #[inline(never)]
     pub(crate) fn cached_batch(
-        self,
+        &self,
         policy: CachePolicy,
         text: &Rc<StatementText>,
         input: &[u8],
     ) -> Option<Cache<CachedRequest>> {
-        let Self { session, .. } = self;
         let batch =
-            Execution::read(input).filter(|batch| batch.describes != Some(Target::Statement))?;
+            WholeBatch::read(input).filter(|batch| batch.describes != Some(Target::Statement))?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
         // A statement that was parsed earlier keeps the settings and types of that time, so they
         // are part of the key.
         let (meaning, unnamed) = if batch.parses {
             (None, Unnamed::Defines(Rc::clone(text)))
         } else {
-            let parsed = session.prepared_statement(batch.statement)?.parsed.as_ref();
+            let parsed = self
+                .state
+                .statement(self.server, batch.statement)?
+                .parsed
+                .as_ref();
             let parsed = parsed.filter(|parsed| !parsed.is_private)?;
             let meaning = (&parsed.settings, &parsed.types, parsed.rows, text.mode());
             (Some(meaning), Unnamed::Keeps)
@@ -208,40 +246,36 @@ impl Planner<'_> {
     }
 
     fn cache_for(
-        self,
+        &self,
         policy: CachePolicy,
         request: impl std::hash::Hash,
         for_hit: CachedRequest,
     ) -> Option<Cache<CachedRequest>> {
-        let Self { session, .. } = self;
         // Hits must not pile up for a client that sends and does not read.
-        let unread =
-            session.link.unsent() + session.output.as_ref().map_or(0, |output| output.len());
-        (session.server.is_none() && !session.core.parking.is_used() && unread <= BACKLOG).then(
-            || {
-                let origin = &session.core.origin;
-                let state = &session.state;
-                let account = session.core.account.key.parts();
-                let settings = (
-                    &origin.schema,
-                    &account.database,
-                    &state.settings,
-                    &state.made_names,
-                    // Such a session may read `''` where another must read NULL.
-                    session.core.account.login.takes_any_names,
-                );
-                let timeout = state.settings.get("statement_timeout");
-                let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
-                Cache::new(
-                    session.core.scope(),
-                    policy,
-                    account,
-                    (settings, request),
-                    timeout,
-                    for_hit,
-                )
-            },
-        )
+        let unread = self.client.backlog();
+        (self.server.is_none() && !self.core.parking.is_used() && unread <= BACKLOG).then(|| {
+            let origin = &self.core.origin;
+            let state = &self.state;
+            let account = self.core.account.key.parts();
+            let settings = (
+                &origin.schema,
+                &account.database,
+                &state.settings,
+                &state.made_names,
+                // Such a session may read `''` where another must read NULL.
+                self.core.account.login.takes_any_names,
+            );
+            let timeout = state.settings.get("statement_timeout");
+            let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
+            Cache::new(
+                self.core.scope(),
+                policy,
+                account,
+                (settings, request),
+                timeout,
+                for_hit,
+            )
+        })
     }
 }
 
@@ -273,14 +307,14 @@ mod tests {
         for messages in ["PBDES", "PBES", "bES", "bDES", "BES"] {
             let own = batch(messages);
             let more = batch(&format!("{messages}PB"));
-            let length = Execution::read(&more).map(|batch| batch.length);
+            let length = WholeBatch::read(&more).map(|batch| batch.length);
             assert_eq!(length, Some(own.len()), "{messages}");
-            assert_eq!(Execution::read(&own[..own.len() - 1]), None, "{messages}");
+            assert_eq!(WholeBatch::read(&own[..own.len() - 1]), None, "{messages}");
         }
         for messages in [
             "pbES", "PbES", "PS", "BS", "BEES", "BEBES", "BEHS", "BeS", "BdES",
         ] {
-            assert_eq!(Execution::read(&batch(messages)), None, "{messages}");
+            assert_eq!(WholeBatch::read(&batch(messages)), None, "{messages}");
         }
     }
 

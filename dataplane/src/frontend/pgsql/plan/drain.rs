@@ -4,65 +4,69 @@
 //! A held request waits in the event loop and not in a dialogue, so that the worker can still
 //! inspect the session, and a listener still gets notifications. `Signal::Review` ends the wait.
 
-use std::ops::ControlFlow::{self, Break, Continue};
-
 use quorumsql_config::{CutoverHold, HostgroupId, Protocol, ReplicationPair};
-use quorumsql_observe::logs;
+use quorumsql_io::Link;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pins::{Pin, PinSet, STORED_CODE};
 use quorumsql_servers::pool::Cutovers;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use crate::frontend::pgsql::input::messages::MessageStep;
-use crate::frontend::pgsql::request::{Request, Waiting};
-use crate::frontend::pgsql::{AttachedServer, PgsqlSession};
+use crate::frontend::pgsql::attached::{AttachedServer, is_between_transactions};
+use crate::frontend::pgsql::phase::Phase;
+use crate::frontend::pgsql::request::Request;
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::transaction::LocalTransaction;
 use crate::session::parts::CannotFollow;
-use crate::worker::inspect::{DomainUse, Inspect as _, OpenTransaction, OpenWork};
+use crate::worker::inspect::{DomainUse, OpenTransaction, OpenWork};
+use crate::worker::session::{SessionEntry, SessionGuard};
 use crate::worker::turn::{Intent, Turn};
 
 /// The pins that end without the client's doing.
 const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unread, Pin::Unchecked]);
 
-impl PgsqlSession {
+/// A read-only view of what a session is doing, as a drain sees it.
+pub(crate) struct Work<'a> {
+    pub(crate) entry: &'a SessionGuard,
+    pub(crate) core: &'a PgsqlCore,
+    pub(crate) phase: &'a Phase,
+    pub(crate) transaction: &'a LocalTransaction,
+    pub(crate) server: Option<&'a AttachedServer>,
+}
+
+impl PgsqlCore {
     #[inline]
     pub(crate) fn cutovers(&self) -> &Cutovers {
-        self.core.ctx.rows.cutovers(Protocol::Pgsql)
+        self.ctx.rows.cutovers(Protocol::Pgsql)
+    }
+}
+
+impl Work<'_> {
+    /// Whether a drain must wait for the session.
+    pub(crate) fn exists(&self) -> bool {
+        self.phase.queued().is_some()
+            || self.server.is_some_and(|server| {
+                let may_ask_for_number = server.pins.has(Pin::Sequence)
+                    && !self.phase.is_held()
+                    && self.entry.was_just_active(self.core.ctx.ticker());
+                !server.is_idle() && !server.conn.is_pinging() || may_ask_for_number
+            })
     }
 
-    /// Whether a cutover holds the session's request.
-    pub(crate) fn is_held_by_cutover(&self) -> bool {
-        self.phase
-            .waiting()
-            .is_some_and(|request| request.waiting == Waiting::Held)
-    }
-
-    /// Continues unless a cutover holds `request`, or ends the session. Open transactions finish.
-    #[cold]
-    pub(crate) fn pass_cutover(&mut self, request: &mut Request) -> ControlFlow<MessageStep> {
-        let must_await_turn = self.must_await_turn(request);
-        if !self.is_between_transactions() {
-            return Continue(());
+    /// Whether `request` may go on between two transactions, while a drain or a cutover concerns
+    /// the session.
+    pub(crate) fn may_pass(&self, request: &Request, must_await_turn: bool) -> bool {
+        match self.core.cutovers().hold(request.route.hostgroup()) {
+            None => !must_await_turn,
+            Some(CutoverHold::Keeping) => self.may_fetch_number(request),
+            Some(_) => false,
         }
-        let hostgroup = request.route.hostgroup();
-        if let Err(why) = self.follow_cutovers(hostgroup) {
-            return Break(MessageStep::End(why.into()));
-        }
-        match self.cutovers().hold(hostgroup) {
-            None if !must_await_turn => return Continue(()),
-            Some(CutoverHold::Keeping) if self.may_fetch_number(request) => return Continue(()),
-            _ => {}
-        }
-        // Open transactions may need the request's workload slot.
-        request.admission.withdraw();
-        self.keep_or_release();
-        self.entry.log.enter(logs::Phase::Queue);
-        Break(self.phase.hold(std::mem::take(request)))
     }
 
     /// Whether `request` must wait in the first phase of a drain.
-    fn must_await_turn(&self, request: &mut Request) -> bool {
+    pub(crate) fn must_await_turn(&self, request: &mut Request) -> bool {
         if !self
+            .core
             .cutovers()
             .holds_transactions(request.route.hostgroup())
         {
@@ -74,7 +78,7 @@ impl PgsqlSession {
     }
 
     fn intent(&self, request: &Request) -> Intent {
-        let is_open = !self.is_between_transactions();
+        let is_open = !is_between_transactions(self.server);
         let has_locks = (self.server.iter()).any(|server| server.pins.has_explicit_locks());
         let ends = matches!(
             request.class,
@@ -84,15 +88,15 @@ impl PgsqlSession {
             Intent::End
         } else if is_open || has_locks {
             Intent::Continue
-        } else if request.begins() || self.begin.is_some() {
+        } else if self.transaction.opens_with(request) {
             Intent::Begin
         } else {
             Intent::Autocommit
         }
     }
 
-    pub(crate) fn open_transaction(&self) -> Option<OpenTransaction> {
-        let server = self.server.as_deref();
+    pub(crate) fn open_transaction(&self, client: &Link) -> Option<OpenTransaction> {
+        let server = self.server;
         let running = server.filter(|server| !server.conn.due.is_empty());
         let waiting = self.phase.waiting();
         let is_open = server.is_some_and(|server| server.conn.status != TransactionStatus::Idle);
@@ -100,11 +104,13 @@ impl PgsqlSession {
             return is_open.then_some(OpenTransaction::Idle);
         }
         // A client that works through a result row by row, or feeds a COPY, sets the pace itself.
-        if is_open && (self.link.unsent() > 0 || server.is_some_and(AttachedServer::is_copying)) {
+        if is_open
+            && (client.unsent() > 0 || server.is_some_and(|server| server.exchange.is_copying()))
+        {
             return Some(OpenTransaction::Idle);
         }
         let begins = running.is_some_and(|server| server.request.begins())
-            || waiting.is_some_and(|request| request.begins() || self.begin.is_some());
+            || waiting.is_some_and(|request| self.transaction.opens_with(request));
         (is_open || begins).then_some(OpenTransaction::Busy)
     }
 
@@ -114,62 +120,72 @@ impl PgsqlSession {
     fn may_fetch_number(&self, request: &Request) -> bool {
         let asks = request.effects.contains(Effects::LAST_INSERT_ID)
             && !request.effects.intersects(UNSEEN_WRITES);
-        let begins = request.begins() || self.begin.is_some();
+        let begins = self.transaction.opens_with(request);
         let mut texts = request.verdict.texts();
         let only_selects = texts.all(|text| text.statements == 1 && text.verb() == "SELECT");
-        asks && !begins && (only_selects || self.has_work())
-    }
-
-    /// Gives up the connections that a cutover closes. The session must end if one has state, or if
-    /// its client may know the types behind `hostgroup` by their former OIDs.
-    pub(crate) fn follow_cutovers(&mut self, hostgroup: HostgroupId) -> Result<(), CannotFollow> {
-        let cutovers = self.core.ctx.rows.cutovers(Protocol::Pgsql);
-        let opened = self.entry.log.opened();
-        let is_busy = self.server.as_ref().is_some_and(|server| !server.is_idle());
-        if is_busy || !cutovers.may_concern(opened) {
-            return Ok(());
-        }
-        if cutovers.has_other_types(hostgroup, opened) {
-            return Err(CannotFollow::OtherTypes);
-        }
-        if let Some(state) = self.state_in(|id| cutovers.is_closing(id)) {
-            return Err(CannotFollow::Cutover(state));
-        }
-        let closed = self.server.take_if(|server| {
-            !server.pins.is_hard() && cutovers.is_closing(server.conn.hostgroup())
-        });
-        if let Some(server) = closed {
-            self.core.release(server.conn);
-        }
-        Ok(())
-    }
-
-    /// Names the state that the session has on a connection to one of these hostgroups.
-    fn state_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> Option<String> {
-        let kept = self.server.iter().chain(self.core.parking.iter());
-        let pins = kept
-            .filter(|server| is_meant(server.conn.hostgroup()))
-            .map(|server| server.pins.without(PASSING))
-            .find(|pins| pins.has_state());
-        pins.map(PinSet::reasons)
-            .or_else(|| (self.core.hold.has_suspects_in(is_meant)).then(|| STORED_CODE.into()))
+        asks && !begins && (only_selects || self.exists())
     }
 
     pub(crate) fn work_and_state_in(&self, domain: ReplicationPair) -> DomainUse {
-        let work = match &self.server {
-            Some(server) if domain.includes(server.conn.hostgroup()) && self.has_work() => {
+        let work = match self.server {
+            Some(server) if domain.includes(server.conn.hostgroup()) && self.exists() => {
                 Some(match server.conn.status {
                     TransactionStatus::Idle => OpenWork::Statement,
                     _ => OpenWork::Transaction,
                 })
             }
             _ => (self.phase.queued())
-                .filter(|queued| domain.includes(queued.request.route.hostgroup()))
+                .filter(|queued| domain.includes(queued.request().route.hostgroup()))
                 .map(|_| OpenWork::Statement),
         };
         DomainUse {
             work,
-            state: self.state_in(|id| domain.includes(id)),
+            state: state_in(self.core, self.server, |id| domain.includes(id)),
         }
     }
+}
+
+/// Gives up the connections that a cutover closes. The session must end if one has state, or if
+/// its client may know the types behind `hostgroup` by their former OIDs.
+pub(crate) fn follow_cutovers(
+    core: &mut PgsqlCore,
+    entry: &SessionEntry,
+    held: &mut Option<Box<AttachedServer>>,
+    hostgroup: HostgroupId,
+) -> Result<(), CannotFollow> {
+    let cutovers = core.ctx.rows.cutovers(Protocol::Pgsql);
+    let opened = entry.log.opened();
+    let is_busy = held.as_ref().is_some_and(|server| !server.is_idle());
+    if is_busy || !cutovers.may_concern(opened) {
+        return Ok(());
+    }
+    if cutovers.has_other_types(hostgroup, opened) {
+        return Err(CannotFollow::OtherTypes);
+    }
+    if let Some(state) = state_in(core, held.as_deref(), |id| cutovers.is_closing(id)) {
+        return Err(CannotFollow::Cutover(state));
+    }
+    let closed = held
+        .take_if(|server| !server.pins.is_hard() && cutovers.is_closing(server.conn.hostgroup()));
+    if let Some(server) = closed {
+        core.release(server.conn.into_pooled());
+    }
+    Ok(())
+}
+
+/// Names the state that the session has on a connection to one of these hostgroups.
+fn state_in(
+    core: &PgsqlCore,
+    server: Option<&AttachedServer>,
+    is_meant: impl Fn(HostgroupId) -> bool,
+) -> Option<String> {
+    let kept = server
+        .into_iter()
+        .chain(core.parking.iter().map(Box::as_ref));
+    let pins = kept
+        .filter(|server| is_meant(server.conn.hostgroup()))
+        .map(|server| server.pins.without(PASSING))
+        .find(|pins| pins.has_state());
+    pins.map(PinSet::reasons)
+        .or_else(|| (core.hold.has_suspects_in(is_meant)).then(|| STORED_CODE.into()))
 }

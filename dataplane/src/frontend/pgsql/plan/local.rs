@@ -1,32 +1,30 @@
 //! Requests that a session answers without a server: from its own state, by a rule, or from the
 //! query cache.
 
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_config::workload::Class;
 use quorumsql_errors::NodeError;
-use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::cache::CachedResult;
-use quorumsql_servers::backend::pgsql::pending::StatementTimer;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
-use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::sql::{Effects, SessionChange};
 
-use super::cache::{Unnamed, timeout_error};
-use crate::frontend::pgsql::input::messages::{
-    Handled, MessageStep, Passing, decode, drop_message,
-};
-use crate::frontend::pgsql::observe::log::count;
+use super::Planning;
+use super::begin::tag_of;
+use super::cache::Unnamed;
+use super::sender::Planner;
+use crate::frontend::pgsql::input::Passing;
+use crate::frontend::pgsql::input::messages::{MessageStep, drop_message, refuse};
+use crate::frontend::pgsql::observe::log::{count, start_timer};
+use crate::frontend::pgsql::phase::Stop;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, PgsqlSession, Phase, SessionState};
-use crate::session::parts::{CacheLookup, DeferredBegin, Wait};
+use crate::frontend::pgsql::state::SessionState;
+use crate::session::parts::DeferredBegin;
 
 /// A session's answer to a Query from its own state.
 pub(crate) enum LocalAnswer {
@@ -49,15 +47,66 @@ pub(crate) enum LocalResult {
 /// parameters and rows.
 #[derive(Debug)]
 pub(crate) struct LocalBatch {
-    pub(crate) text: Rc<StatementText>,
+    text: Rc<StatementText>,
     /// The command tag of its statement.
-    pub(crate) tag: String,
+    tag: String,
     /// A notice that precedes the command tag.
-    pub(crate) notice: Option<ErrorFields>,
+    notice: Option<ErrorFields>,
     /// The transaction that the statement's execution begins.
-    pub(crate) begin: Option<Box<DeferredBegin>>,
+    begin: Option<Box<DeferredBegin>>,
     /// The statement has begun or ended a transaction, so its repeat would get another answer.
-    pub(crate) has_changed_status: bool,
+    has_changed_status: bool,
+}
+
+impl LocalBatch {
+    fn new(text: Rc<StatementText>, tag: String) -> Box<Self> {
+        Box::new(Self {
+            text,
+            tag,
+            notice: None,
+            begin: None,
+            has_changed_status: false,
+        })
+    }
+
+    /// The batch of a statement that a rule answers with `notice`.
+    pub(crate) fn of_rule(text: Rc<StatementText>, notice: ErrorFields) -> Box<Self> {
+        let tag = empty_tag(&text.scanned.verb());
+        let mut batch = Self::new(text, tag);
+        batch.notice = Some(notice);
+        batch
+    }
+
+    /// The batch of a BEGIN that is deferred when it is executed.
+    pub(crate) fn of_begin(text: Rc<StatementText>, begin: Box<DeferredBegin>) -> Box<Self> {
+        let mut batch = Self::new(text, tag_of(&begin).into());
+        batch.begin = Some(begin);
+        batch
+    }
+
+    /// The batch that ends a lost transaction.
+    pub(crate) fn of_rollback(text: Rc<StatementText>) -> Box<Self> {
+        Self::new(text, "ROLLBACK".into())
+    }
+
+    /// Whether `message` is about another statement, and so ends the local batch.
+    pub(crate) fn is_ended_by(
+        &self,
+        message: &FrontendMessage<'_>,
+        header: Header,
+        planner: &Planner<'_>,
+    ) -> bool {
+        let text = &self.text;
+        match message {
+            FrontendMessage::Parse(_) | FrontendMessage::Bind(_) if self.has_changed_status => true,
+            FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
+            FrontendMessage::Bind(bind) => {
+                let named = planner.state.statement(planner.server, bind.statement);
+                named.is_none_or(|named| named.text.sql != text.sql)
+            }
+            _ => matches!(header.tag, b'Q' | b'F'),
+        }
+    }
 }
 
 impl SessionState {
@@ -89,44 +138,22 @@ impl SessionState {
     }
 }
 
-impl PgsqlSession {
-    /// Answers a message of a [`LocalBatch`]. A message about another statement ends the local
-    /// batch and is handled as usual.
+impl Planning<'_> {
+    /// Answers a message of a local `batch`.
     #[cold]
-    pub(crate) fn on_local_message(
+    pub(crate) fn answer_message(
         &mut self,
-        config: &Snapshot,
+        batch: &mut LocalBatch,
+        message: FrontendMessage<'_>,
         header: Header,
-        input: &[u8],
-    ) -> Handled {
-        let message = decode(header, input)?;
-        let Phase::Local(batch) = &self.phase else {
-            return Break(MessageStep::Hold);
-        };
-        let LocalBatch {
-            text, tag, notice, ..
-        } = &**batch;
-        let is_another = match &message {
-            FrontendMessage::Parse(_) | FrontendMessage::Bind(_) if batch.has_changed_status => {
-                true
-            }
-            FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
-            FrontendMessage::Bind(bind) => self
-                .prepared_statement(bind.statement)
-                .is_none_or(|named| named.text.sql != text.sql),
-            _ => matches!(header.tag, b'Q' | b'F'),
-        };
-        if is_another {
-            self.phase = Phase::Serving;
-            return self.on_message(header, input);
-        }
+    ) -> MessageStep {
         let mut out = Vec::with_capacity(64);
         match message {
             FrontendMessage::Parse(parse) => {
-                let text = self.planner(config).text(parse.sql, parse.parameter_types);
-                if !self.state.has_room_for(parse.name, &text, config) {
+                let text = self.planner().text(parse.sql, parse.parameter_types);
+                if !self.state.has_room_for(parse.name, &text, self.config) {
                     let error = ErrorFields::error(NodeError::TooManyStatements);
-                    return Break(self.refuse(&error, header));
+                    return refuse(error);
                 }
                 self.state
                     .statements
@@ -141,25 +168,25 @@ impl PgsqlSession {
                 backend::no_data(&mut out);
             }
             FrontendMessage::Execute { .. } => {
-                notice.iter().for_each(|notice| notice.encode(&mut out));
-                backend::command_complete(&mut out, tag);
-                self.count_answered(config, &text.scanned);
-                if let Phase::Local(batch) = &mut self.phase {
-                    batch.has_changed_status |= self.lost_transaction.take().is_some();
-                    if let Some(begin) = batch.begin.take() {
-                        batch.has_changed_status = true;
-                        self.begin = Some(begin);
-                        self.entry.begin_transaction(self.core.ctx.ticker());
-                    }
+                if let Some(notice) = &batch.notice {
+                    notice.encode(&mut out);
+                }
+                backend::command_complete(&mut out, &batch.tag);
+                self.count_answered(&batch.text.scanned);
+                batch.has_changed_status |= self.transaction.end_lost();
+                if let Some(begin) = batch.begin.take() {
+                    batch.has_changed_status = true;
+                    self.transaction.defer(begin);
+                    self.entry.begin_transaction(self.core.ctx.ticker());
                 }
             }
             FrontendMessage::Close(target, name) => {
-                return Break(self.answer_close(target, name, header));
+                return self.answer_close(target, name, header);
             }
             _ => {}
         }
-        self.write_to_client(&out);
-        Break(drop_message(header))
+        self.client.write(&self.core.ctx, &out);
+        drop_message(header)
     }
 
     /// Answers a Close that no server needs to see.
@@ -172,87 +199,22 @@ impl PgsqlSession {
         if target == Target::Statement {
             self.state.statements.remove(name);
         }
-        self.encode_to_client(backend::close_complete);
-        drop_message(header)
-    }
-
-    /// Answers a Query without a server.
-    #[cold]
-    pub(crate) fn answer_here(
-        &mut self,
-        config: &Snapshot,
-        facts: &Rc<KnownStatement>,
-        notice: Option<&ErrorFields>,
-        tag: &str,
-        header: Header,
-    ) -> MessageStep {
-        self.state.statements.remove(&b""[..]);
-        notice
-            .iter()
-            .for_each(|notice| self.write_to_client(&notice.to_bytes()));
-        if tag.is_empty() {
-            self.encode_to_client(backend::empty_query);
-        } else {
-            self.encode_to_client(|out| backend::command_complete(out, tag));
-            self.count_answered(config, facts);
-        }
-        self.write_ready();
+        self.client.encode(&self.core.ctx, backend::close_complete);
         drop_message(header)
     }
 
     /// Counts a statement that the session has answered itself.
     #[cold]
-    pub(crate) fn count_answered(&self, config: &Snapshot, facts: &Rc<KnownStatement>) {
+    pub(crate) fn count_answered(&self, facts: &Rc<KnownStatement>) {
         self.entry
             .log
             .with(|trace| trace.answer(RowCounts::default()));
-        if let Some(timer) = timer(config, facts, facts.workload) {
-            count(self.log(), self.server.as_deref(), config, &timer);
+        if let Some(timer) = start_timer(self.config, facts, facts.workload) {
+            count(self.core.log(self.entry), self.server, self.config, &timer);
         }
     }
 
-    /// Answers a judged request from the cache, or lets it wait for an identical request's result.
-    /// Continues if a server must run the request.
-    #[inline(never)]
-    pub(crate) fn cache(
-        &mut self,
-        config: &Snapshot,
-        mut request: Request,
-        header: Header,
-    ) -> ControlFlow<MessageStep, Request> {
-        // The judge step has removed this effect if the called functions cannot write.
-        let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
-        let has_effects =
-            may_write || request.verdict.may_leave_state() || request.verdict.may_read_last_id;
-        let Request {
-            cache,
-            route,
-            attempts,
-            ..
-        } = &mut request;
-        match cache.look_up(
-            self.core.scope(),
-            &config.pgsql,
-            route,
-            attempts,
-            has_effects,
-        ) {
-            CacheLookup::Miss => Continue(request),
-            CacheLookup::Hit(result) => Break(self.send_cached(config, &request, &result)),
-            CacheLookup::Wait => Break(self.phase.wait_for(request, Wait::CachedResult)),
-            CacheLookup::TimedOut(kind) => {
-                let fields = ErrorFields::error(timeout_error(kind));
-                Break(self.refuse(&fields, header))
-            }
-        }
-    }
-
-    fn send_cached(
-        &mut self,
-        config: &Snapshot,
-        request: &Request,
-        result: &CachedResult,
-    ) -> MessageStep {
+    pub(crate) fn send_cached(&mut self, request: &Request, result: &CachedResult) -> MessageStep {
         let Some(cached) = request.cache.for_hit() else {
             return MessageStep::Hold;
         };
@@ -264,51 +226,44 @@ impl PgsqlSession {
                 self.state.statements.insert(Box::default(), statement);
             }
         }
-        self.write_to_client(&result.bytes);
+        self.client.write(&self.core.ctx, &result.bytes);
         let rows = RowCounts {
             affected: 0,
             sent: result.rows,
         };
         self.entry.log.with(|trace| trace.answer(rows));
-        if let Some(mut timer) = timer(config, &cached.facts, request.admission.class()) {
+        if let Some(mut timer) = start_timer(self.config, &cached.facts, request.admission.class())
+        {
             timer.rows = rows;
-            count(self.log(), self.server.as_deref(), config, &timer);
+            count(self.core.log(self.entry), self.server, self.config, &timer);
         }
         MessageStep::Pass(Passing::new(cached.length, 0))
     }
-}
 
-impl AttachedServer {
-    /// Times a statement that is sent now, together with its request's waits.
-    #[inline]
-    pub(crate) fn timer(
+    /// Answers a Query without a server.
+    #[cold]
+    pub(crate) fn answer_here(
         &mut self,
-        config: &Snapshot,
         facts: &Rc<KnownStatement>,
-        workload: Class,
-    ) -> Option<StatementTimer> {
-        let mut timer = timer(config, facts, workload)?;
-        timer.started = timer
-            .started
-            .saturating_sub(std::mem::take(&mut self.request.waited));
-        Some(timer)
+        notice: Option<&ErrorFields>,
+        tag: &str,
+        header: Header,
+    ) -> Stop {
+        self.state.statements.remove(&b""[..]);
+        if let Some(notice) = notice {
+            self.client.write(&self.core.ctx, &notice.to_bytes());
+        }
+        if tag.is_empty() {
+            self.client.encode(&self.core.ctx, backend::empty_query);
+        } else {
+            self.client
+                .encode(&self.core.ctx, |out| backend::command_complete(out, tag));
+            self.count_answered(facts);
+        }
+        self.client
+            .write_ready(&self.core.ctx, self.transaction.status(self.server));
+        Stop::Over(drop_message(header))
     }
-}
-
-/// Times a statement that begins now; `None` if statements are not timed.
-#[inline]
-pub(crate) fn timer(
-    config: &Snapshot,
-    facts: &Rc<KnownStatement>,
-    workload: Class,
-) -> Option<StatementTimer> {
-    config.pgsql.times_statements().then(|| StatementTimer {
-        facts: Rc::clone(facts),
-        workload,
-        started: micros(),
-        rows: RowCounts::default(),
-        reuses_plan: false,
-    })
 }
 
 /// Whether a text names a prepared statement that may be another session's.

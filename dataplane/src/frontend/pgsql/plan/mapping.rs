@@ -6,12 +6,17 @@ use quorumsql_errors::NodeError;
 use quorumsql_policy::pipeline::Action;
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::FIRST_USER_OID;
 
-use crate::frontend::pgsql::{AttachedServer, End, PgsqlSession, Phase};
+use super::Planning;
+use crate::frontend::pgsql::attached::{AttachedServer, is_between_transactions};
+use crate::frontend::pgsql::login::identity::Told;
+use crate::frontend::pgsql::phase::Phase;
+use crate::frontend::pgsql::session::{End, PgsqlCore};
+use crate::frontend::pgsql::state::SessionState;
 use crate::session::parts::{CannotFollow, Followed};
+use crate::worker::session::SessionGuard;
 
 impl From<CannotFollow> for ErrorFields {
     fn from(why: CannotFollow) -> Self {
@@ -25,40 +30,39 @@ impl From<CannotFollow> for End {
     }
 }
 
-impl PgsqlSession {
-    /// Whether no server has a transaction or a batch of the session.
-    pub(crate) fn is_between_transactions(&self) -> bool {
-        let is_idle = |server: &AttachedServer| server.conn.status == TransactionStatus::Idle;
-        self.server.as_deref().is_none_or(is_idle) && !self.is_in_batch()
+/// Adopts the mapping of `config` between two transactions.
+#[cold]
+pub(crate) fn follow_mapping(
+    core: &mut PgsqlCore,
+    entry: &SessionGuard,
+    server: &mut Option<Box<AttachedServer>>,
+    state: &SessionState,
+    told: &mut Told,
+    config: &Snapshot,
+) -> Result<(), CannotFollow> {
+    debug_assert!(is_between_transactions(server.as_deref()));
+    let held = server.as_ref().map(|server| server.conn.hostgroup());
+    let followed = core.follow_mapping(entry, config, held);
+    if followed == Err(CannotFollow::Pinned)
+        && let Some(free) = server.take_if(|server| server.is_idle() && !server.pins.is_hard())
+    {
+        core.release(free.conn.into_pooled());
+        return follow_mapping(core, entry, server, state, told, config);
     }
-
-    /// Adopts the mapping of `config`, unless a transaction must finish first.
-    #[cold]
-    pub(crate) fn follow_mapping(&mut self, config: &Snapshot) -> Result<(), CannotFollow> {
-        if !self.is_between_transactions() {
-            return Ok(());
+    if followed? == Followed::Moved {
+        if state.statements.values().any(has_user_type) {
+            return Err(CannotFollow::UserType);
         }
-        let held = self.server.as_ref().map(|server| server.conn.hostgroup());
-        let followed = self.core.follow_mapping(&self.entry, config, held);
-        if followed == Err(CannotFollow::Pinned)
-            && let Some(server) = self.server.take_if(|it| it.is_idle() && !it.pins.is_hard())
-        {
-            self.core.release(server.conn);
-            return self.follow_mapping(config);
-        }
-        if followed? == Followed::Moved {
-            if self.state.statements.values().any(has_user_type) {
-                return Err(CannotFollow::UserType);
-            }
-            // The new place may have another version or other defaults.
-            self.identity.is_welcome_guessed = true;
-        }
-        self.reroute_begin(config)
+        // The new place may have another version or other defaults.
+        told.doubt();
     }
+    Ok(())
+}
 
+impl Planning<'_> {
     /// Plans a deferred BEGIN again. `PAUSE` does not wait for its transaction.
-    fn reroute_begin(&mut self, config: &Snapshot) -> Result<(), CannotFollow> {
-        let Some(mut begin) = self.begin.take() else {
+    pub(crate) fn reroute_begin(&mut self) -> Result<(), CannotFollow> {
+        let Some(mut begin) = self.transaction.take_begin() else {
             return Ok(());
         };
         let text = StatementText {
@@ -66,42 +70,27 @@ impl PgsqlSession {
             scanned: Rc::clone(begin.facts()),
             ..StatementText::default()
         };
-        let Action::Run(run) = self.planner(config).preview(&text) else {
+        let Action::Run(run) = self.planner().preview(&text) else {
             return Err(CannotFollow::Begin);
         };
         begin.reroute(&run);
-        self.begin = Some(begin);
+        self.transaction.defer(begin);
         Ok(())
     }
+}
 
-    /// Follows the mapping while the session is pinned and idle. A client that only listens would
-    /// otherwise stay at the old place for ever.
-    pub(crate) fn review_mapping(&mut self) -> Result<(), CannotFollow> {
-        let is_idle = self.server.as_deref().is_some_and(AttachedServer::is_idle);
-        if is_idle && matches!(self.phase, Phase::Serving) {
-            self.follow_mapping(&self.core.ctx.config())?;
-        }
-        Ok(())
-    }
-
-    /// Whether the waiting request must be planned again.
-    #[inline]
-    pub(crate) fn has_outdated_plan(&self) -> bool {
-        self.phase.waiting().is_some_and(|request| {
-            (request.config.as_ref()).is_some_and(|planned| self.core.is_outdated(planned))
-                && request.terminated.is_none()
-                && self.is_between_transactions()
-        })
-    }
-
-    /// Drops the waiting request, with any connection that it has got. Its message is still in the
-    /// input.
-    #[cold]
-    pub(crate) fn drop_plan(&mut self) {
-        self.phase = Phase::Serving;
-        self.state.flags.next = self.state.flags.current;
-        self.keep_or_release();
-    }
+/// Whether the waiting request must be planned again.
+#[inline]
+pub(crate) fn has_outdated_plan(
+    core: &PgsqlCore,
+    phase: &Phase,
+    server: Option<&AttachedServer>,
+) -> bool {
+    phase.waiting().is_some_and(|request| {
+        (request.config.as_ref()).is_some_and(|planned| core.is_outdated(planned))
+            && request.terminated.is_none()
+            && is_between_transactions(server)
+    })
 }
 
 /// Whether a parameter's type may have another OID in another database.

@@ -1,28 +1,25 @@
 //! The judge step: decides whether stored code pins the session that sends a request, and where the
-//! request then runs. Also keeps a request from using plans that other sessions have cached.
+//! request then runs.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig};
+use quorumsql_config::{ProtocolConfig, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
-use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{
-    Basis, CatalogSource, CodeEffects, Notice, ReadRisk, SequenceUse, View,
-};
-use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_servers::pins::Pin;
+use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, ReadRisk, SequenceUse, View};
 use quorumsql_wire::sql::StatementClass::Transaction;
 use quorumsql_wire::sql::{Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
 use super::names::add_names_of_code;
+use crate::frontend::pgsql::attached::{AttachedServer, is_in_batch};
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
-use crate::session::parts::{Activity, Held, Wait};
-
-/// The value of `planned_by` when several sessions have cached plans on a connection.
-const SEVERAL: u32 = u32::MAX;
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::transaction::LocalTransaction;
+use crate::session::parts::Wait;
+use crate::worker::session::SessionEntry;
 
 /// The result of checking a request against its database's catalog of stored code.
 #[derive(Debug, Default)]
@@ -46,7 +43,7 @@ pub(crate) struct Verdict {
     /// Where the catalog of the request's database comes from.
     pub(crate) source: CatalogSource,
     /// Cached plans in the database may depend on the settings of the session that made them.
-    freezes_settings: bool,
+    pub(crate) freezes_settings: bool,
     /// Stored code in the database may read a session's sequence state.
     pub(crate) may_read_last_id: bool,
     /// Whether the request may run where another client has left its sequence state.
@@ -94,136 +91,15 @@ impl Verdict {
     }
 }
 
-impl AttachedServer {
-    /// Applies the verdict to the connection when a request begins. A routine that the statement
-    /// calls pins only when it is executed. A view or policy pins here, because its code may
-    /// already run during planning.
-    ///
-    /// The connection discards its cached plans if other clients have made some that may depend on
-    /// their settings: a literal that was parsed as a time, or the result of an IMMUTABLE function.
-    #[inline]
-    pub(crate) fn begin_stored_code(&mut self, session: u32, verdict: &Verdict) {
-        if let Some(pin) = verdict.pin.filter(|pin| *pin != Pin::Routine) {
-            self.pins.add(pin);
-        } else if self.conn.state.has_login_trigger && verdict.source == CatalogSource::NotGranted {
-            self.pins.add(Pin::StoredCode);
-        }
-        let is_idle = self.conn.status == TransactionStatus::Idle;
-        let state = &mut self.conn.state;
-        let is_foreign = state.planned_by != session && state.planned_by != 0;
-        let discards =
-            is_foreign && is_idle && (state.has_other_literals || verdict.freezes_settings);
-        state.planned_by = if is_foreign && !discards {
-            SEVERAL
-        } else {
-            session
-        };
-        if discards {
-            state.has_other_literals = false;
-            state.prepared.retire_private();
-            self.send_own_statement("DISCARD PLANS");
-        }
-    }
-
-    /// Judges the stored code of a text that runs on the session's connection.
-    #[inline]
-    pub(crate) fn judge_text(
-        &self,
-        core: &PgsqlCore,
-        config: &RuntimeConfig,
-        facts: &StatementFacts,
-    ) -> CodeEffects {
-        // Hidden code was already judged for the whole request, by the same catalog.
-        let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN)
-            || !facts.suspects.is_empty()
-            || facts.needs_reset;
-        if !has_code && core.lookup.has_no_hidden_code() {
-            return CodeEffects::default();
-        }
-        match core.view(&config.pgsql, self.conn.hostgroup()) {
-            Some(view) => (view.catalog()).judge("", facts, judge_calls(Some(self), &view, facts)),
-            // A block's own text counts even if the user's attributes overrule the catalog.
-            None => CodeEffects::of_blocks(facts),
-        }
-    }
-
-    /// Judges a later statement of a batch before the server plans it. The statement may have
-    /// arrived after the request was judged.
-    pub(crate) fn judge_late(
-        &mut self,
-        core: &mut PgsqlCore,
-        config: &RuntimeConfig,
-        facts: &StatementFacts,
-    ) {
-        // A batch that begins with a statement under `multiplex = 2` has no verdict yet.
-        if self.request.verdict.basis == Basis::default()
-            && self.request.multiplex != Some(Multiplex::AssumeStateless)
-            && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
-        {
-            self.request.verdict.basis = view.basis(0);
-        }
-        if !core.lookup.has_no_hidden_code()
-            && self.request.multiplex != Some(Multiplex::AssumeStateless)
-            && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
-        {
-            let judgement = (view.catalog()).judge_plan(&facts.names, CodeEffects::default());
-            self.pins.add_if(Pin::StoredCode, judgement.pin().is_some());
-            self.mark_if(judgement.needs_reset, core);
-            self.suspect(core, &judgement.suspects, None);
-            if judgement.names_settings {
-                core.account.login.names.add(UNKNOWN_NAMES);
-                self.conn.state.names.add(UNKNOWN_NAMES);
-            }
-        }
-    }
-
-    /// The connection as routing sees it.
-    #[inline]
-    pub(crate) fn held(&self) -> Held {
-        Held {
-            protocol: Protocol::Pgsql,
-            hostgroup: self.conn.hostgroup(),
-            pins: self.pins,
-            activity: match self.conn.status {
-                TransactionStatus::Idle if self.conn.due.is_idle() => Activity::Idle,
-                TransactionStatus::Idle => Activity::InRequest,
-                _ => Activity::InTransaction,
-            },
-        }
-    }
-
-    /// Tells all nodes of the transaction's DDL, if it has any.
-    #[inline]
-    pub(crate) fn announce_ddl(&mut self, core: &PgsqlCore) {
-        if let Some(ddl) = &self.transaction.ddl {
-            let writer = core.ctx.config().pgsql.writer_of(self.conn.hostgroup());
-            let notice = Notice::of_pgsql(writer, &core.account.key.parts().database, ddl);
-            self.delivery = core.ctx.announce(&notice);
-        }
-    }
-
-    /// Records the answered request if its verdict is outdated. With `has_ddl`, the request has ended
-    /// a transaction with DDL.
-    #[inline]
-    pub(crate) fn settle_hold(
-        &mut self,
-        core: &mut PgsqlCore,
-        state: &SessionState,
-        has_ddl: bool,
-    ) {
-        if let Some(view) = core.lookup.outdated_view(self.request.verdict.basis) {
-            // The texts of a provisional request were recorded when they were sent. Any other
-            // request may have waited for the DDL's lock, and then run its code.
-            let is_recorded = has_ddl || self.request.verdict.basis.is_provisional();
-            let bound = state.portals.iter().map(|portal| &portal.text.scanned);
-            let texts = (self.request.text.iter().chain(bound)).filter(|_| !is_recorded);
-            let catalogs = &core.ctx.catalogs;
-            (core.hold).record(catalogs, &view, &mut self.conn, "", texts, has_ddl);
-        }
-    }
+/// The parts of a session that the judge step may change. It may park the connection.
+pub(crate) struct Judge<'a> {
+    pub(crate) core: &'a mut PgsqlCore,
+    pub(crate) server: &'a mut Option<Box<AttachedServer>>,
+    pub(crate) entry: &'a SessionEntry,
+    pub(crate) transaction: &'a LocalTransaction,
 }
 
-impl PgsqlSession {
+impl Judge<'_> {
     /// Judges a request before it gets a connection. Breaks if the request must first wait for the
     /// catalog or for RESUME.
     #[inline]
@@ -239,11 +115,12 @@ impl PgsqlSession {
         match self.core.view(&config.pgsql, request.route.hostgroup()) {
             Some(view) => {
                 let mut may_wait = false;
-                let needs_check = request.verdict.stage == Stage::New && !self.is_in_batch();
+                let needs_check =
+                    request.verdict.stage == Stage::New && !is_in_batch(self.server.as_deref());
                 if needs_check
                     && !view.is_checked(&self.core.ctx.catalogs)
                     && self.server.is_none()
-                    && self.core.is_held_by_pause(&self.entry)
+                    && self.core.is_held_by_pause(self.entry)
                 {
                     // The schema may change during the pause. The query cache still answers.
                     if !request.cache.is_used() || !view.catalog().is_read() {
@@ -296,7 +173,8 @@ impl PgsqlSession {
     fn read_risk(&self, request: &Request, view: &View) -> ReadRisk {
         // The rule of the first statement may declare that it only reads.
         let is_declared = request.multiplex == Some(Multiplex::AssumeStateless);
-        let texts = request.verdict.texts().skip(usize::from(is_declared));
+        let declared = if is_declared { 1 } else { 0 };
+        let texts = request.verdict.texts().skip(declared);
         let risks = texts.map(|text| view.read_risk(&self.core.ctx.catalogs, "", text));
         risks.max().unwrap_or_default()
     }
@@ -306,7 +184,7 @@ impl PgsqlSession {
     fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
         let catalog = view.catalog();
         self.core.follow_defaults(view);
-        let begins = request.begins() || self.begin.is_some();
+        let begins = self.transaction.opens_with(request);
         // Such a read leaves sequences alone, whatever the catalog says.
         let is_lone_read = !begins && self.server.is_none() && !request.may_use_sequences();
         let verdict = &mut request.verdict;
@@ -334,8 +212,10 @@ impl PgsqlSession {
             let first = verdict
                 .texts()
                 .find(|text| !matches!(text.class, Transaction(_)));
-            if let Some(text) = first.filter(|text| text.statements <= 1 + u32::from(text.begins()))
-            {
+            let is_single = |text: &&Rc<KnownStatement>| {
+                text.statements <= 1 || text.statements == 2 && text.begins()
+            };
+            if let Some(text) = first.filter(is_single) {
                 add_names_of_code(&mut self.core.account.login.upcoming, &calls_of(text));
             }
         }
@@ -378,7 +258,7 @@ impl PgsqlSession {
         {
             server.conn.claim();
             request.route.move_to_writer(server.conn.hostgroup());
-            self.server = Some(server);
+            *self.server = Some(server);
         }
     }
 
@@ -399,27 +279,27 @@ impl PgsqlSession {
         let hostgroup = request.route.hostgroup();
         Break((self.core).verdict_wait(&config.pgsql, hostgroup, request.sets_context))
     }
+}
 
-    /// Follows a new verdict that has found that one of the session's statements may leave state.
-    #[cold]
-    pub(crate) fn follow_verdict(&mut self) {
-        let is_between_requests = self.server.is_none()
-            && self.begin.is_none()
-            && self.lost_transaction.is_none()
-            && matches!(self.phase, Phase::Serving);
-        if !is_between_requests {
-            return;
-        }
-        self.core.note_no_connection();
-        if let Some((connection, finding)) = self.core.hold.take_suspected(self.entry.holder()) {
-            self.attach(connection, Effects::NONE);
-            if let Some(server) = &mut self.server {
-                server.mark_if(true, &self.core);
-                server.suspect(&self.core, &finding.code.suspects, Some(&finding.statement));
-                server.pins.join(PinSet::of(finding.code.pin().as_slice()));
-                server.note_found_pins(&self.core);
-            }
-        }
+/// Judges the stored code of a text that runs on the session's connection.
+#[inline]
+pub(crate) fn judge_text(
+    server: &AttachedServer,
+    core: &PgsqlCore,
+    config: &RuntimeConfig,
+    facts: &StatementFacts,
+) -> CodeEffects {
+    // Hidden code was already judged for the whole request, by the same catalog.
+    let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN)
+        || !facts.suspects.is_empty()
+        || facts.needs_reset;
+    if !has_code && core.lookup.has_no_hidden_code() {
+        return CodeEffects::default();
+    }
+    match core.view(&config.pgsql, server.conn.hostgroup()) {
+        Some(view) => (view.catalog()).judge("", facts, judge_calls(Some(server), &view, facts)),
+        // A block's own text counts even if the user's attributes overrule the catalog.
+        None => CodeEffects::of_blocks(facts),
     }
 }
 
@@ -445,9 +325,13 @@ pub(crate) fn judge_calls(
         return CodeEffects::default();
     }
     // The catalog cannot know functions that the open transaction has defined.
-    if let Some(server) = server.filter(|server| server.transaction.has_new_functions) {
+    if let Some(server) = server.filter(|server| server.transaction.schema.has_new_functions()) {
         let catalog = view.catalog();
-        let is_harmless = (server.transaction.ddl.iter()).any(|ddl| !ddl.may_have_effects);
+        let is_harmless = server
+            .transaction
+            .schema
+            .ddl()
+            .is_some_and(|ddl| !ddl.may_have_effects);
         let mut code = if is_harmless && catalog.is_read() && !catalog.has_effects() {
             CodeEffects::default()
         } else {

@@ -1,13 +1,14 @@
 //! Forwards the messages of a batch to a server, where statements have the proxy's names and not
 //! the client's.
 
-use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::EventKind;
+use quorumsql_policy::pipeline::Plan;
 use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{
     ClientParse, Location, Original, PreparedStatement, ServerName, StatementText, may_be_of_sql,
@@ -21,65 +22,29 @@ use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
-use crate::frontend::pgsql::attached::Attached;
+use super::Sending;
+use super::quoting::{Quoting, check_quoting};
+use super::statements::unknown_statement;
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::exchange::Exchange;
+use crate::frontend::pgsql::input::Passing;
 use crate::frontend::pgsql::input::messages::{
-    Handled, MessageStep, Passing, decode, drop_message, forward, violation,
+    Handled, MessageStep, decode, drop_message, forward, or_refuse, refuse, violation,
 };
-use crate::frontend::pgsql::observe::log::log_bind;
-use crate::frontend::pgsql::plan::batch::unknown_statement;
+use crate::frontend::pgsql::observe::log::{log_execute, log_sent};
+use crate::frontend::pgsql::observe::mirror::capture_bind;
+use crate::frontend::pgsql::plan::admission::admit_late;
 use crate::frontend::pgsql::plan::local::{has_reserved_name, reserved_name_error};
-use crate::frontend::pgsql::plan::quoting::Quoting;
-use crate::frontend::pgsql::plan::{SentAs, run_or_error};
+use crate::frontend::pgsql::plan::run_or_error;
+use crate::frontend::pgsql::plan::sender::SentAs;
 use crate::frontend::pgsql::request::{Binds, Executed};
-use crate::frontend::pgsql::{AttachedServer, Exchange, PgsqlSession, Portal, SessionState};
+use crate::frontend::pgsql::state::Portal;
 use crate::session::parts::Admission;
-use crate::worker::session::SessionEntry;
 
-/// The most prepared statements of one client.
-const PER_CLIENT_LIMIT: usize = 10_000;
-/// The most memory of one client's named statements, unless `max_allowed_packet` is larger. Its
-/// portals may take as much again.
-const MEMORY_LIMIT: usize = 64 << 20;
-/// A statement of this size is accepted without adding up the others. At the most, such statements
-/// take half the limit.
-const SMALL_STATEMENT: usize = MEMORY_LIMIT / 2 / PER_CLIENT_LIMIT;
-/// The most portals that a session tracks at a time.
-const PORTALS: usize = 64;
+/// The default time limit. A limit this long is not worth a Flush after each statement of a batch.
+const WHOLE_BATCH_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
-impl SessionState {
-    /// Whether the session has room for another statement. The unnamed statement always has room,
-    /// because it replaces the previous one.
-    pub(crate) fn has_room_for(
-        &self,
-        name: &[u8],
-        text: &StatementText,
-        config: &Snapshot,
-    ) -> bool {
-        if name.is_empty() {
-            return true;
-        }
-        let kept = || {
-            let named = self.statements.iter().filter(|(name, _)| !name.is_empty());
-            (named.map(|(name, statement)| name.len() + statement.memory())).sum::<usize>()
-        };
-        let is_small =
-            name.len() + text.memory() + self.settings.parameters().bytes() <= SMALL_STATEMENT;
-        let limit = MEMORY_LIMIT.max(config.pgsql.variables.max_allowed_packet as usize);
-        // Only the new statement's own bytes count, so that the largest message fits a new session.
-        self.statements.len() < PER_CLIENT_LIMIT
-            && (is_small || name.len() + text.bytes() + kept() <= limit)
-    }
-}
-
-impl Portal {
-    /// A portal keeps its text even after the statement is closed or replaced.
-    fn memory(&self) -> usize {
-        let changes = self.changes.iter().flatten().map(SessionChange::bytes);
-        self.name.len() + self.text.memory() + changes.sum::<usize>()
-    }
-}
-
-impl PgsqlSession {
+impl Sending<'_> {
     /// Sends the client's next message to the server.
     pub(crate) fn send_message(
         &mut self,
@@ -87,35 +52,40 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        let server = self.attached().server;
+        let server = &mut *self.server;
         if server.conn.due.is_comparing() {
             return Break(MessageStep::Hold);
         }
         if server.conn.due.keeps_too_much() {
-            server.write(frontend::flush);
+            server.conn.write(frontend::flush);
             return Break(MessageStep::Hold);
         }
         let expects = match decode(header, input)? {
             FrontendMessage::Parse(parse) => return self.send_parse(config, parse, header, input),
             FrontendMessage::Bind(bind) => return self.send_bind(config, bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
-                let (location, _) = self.find_on_server(config, name, header)?;
-                let server = self.attached().server;
+                let (location, _) = self.find_on_server(config, name)?;
+                let server = &mut *self.server;
                 return Break(
-                    match server.map(|mut map, out| map.describe(out, name, location)) {
+                    match server
+                        .conn
+                        .map(|mut map, out| map.describe(out, name, location))
+                    {
                         Original::Forward => forward(header),
                         Original::Drop => drop_message(header),
                     },
                 );
             }
             FrontendMessage::Close(Target::Statement, name) => {
-                let Attached { server, state, .. } = self.attached();
-                server.map(|mut map, out| map.close(out, &state.statements, name));
+                let statements = &self.state.statements;
+                self.server
+                    .conn
+                    .map(|mut map, out| map.close(out, statements, name));
                 return Break(drop_message(header));
             }
             FrontendMessage::Execute { portal, .. } => {
                 let current = self.config();
-                self.attached().expect_execute(&current, portal);
+                self.expect_execute(&current, portal);
                 let repetitions = match (portal, &input[header.size()..]) {
                     ([], rest @ [b'P', ..]) => self.expect_repetitions(config, rest),
                     _ => 0,
@@ -127,12 +97,12 @@ impl PgsqlSession {
             }
             FrontendMessage::Describe(Target::Portal, _) => Expects::Describe,
             FrontendMessage::Close(Target::Portal, name) => {
-                self.state.portals.retain(|portal| *portal.name != *name);
+                self.state.portals.close(name);
                 Expects::Close
             }
             _ => return Break(violation("invalid message format")),
         };
-        self.attached().expect(expects);
+        self.server.conn.expect(expects);
         Break(forward(header))
     }
 
@@ -145,17 +115,19 @@ impl PgsqlSession {
         input: &[u8],
     ) -> Handled {
         let text = self.planner(config).text(parse.sql, parse.parameter_types);
-        self.evaluate_in_batch(config, &text, header)?;
+        self.evaluate_in_batch(config, &text)?;
         if let Some(length) = self.reuse_plan_for_batch(config, &text, input) {
             return Break(MessageStep::Pass(Passing::new(length, 0)));
         }
         let is_named = !parse.name.is_empty();
-        let is_taken = is_named && self.prepared_statement(parse.name).is_some();
+        let is_taken = is_named
+            && self
+                .state
+                .statement(Some(self.server), parse.name)
+                .is_some();
         if is_taken || !self.state.has_room_for(parse.name, &text, config) {
             // A server reports a syntax error first, so have it parse the text.
-            self.attached()
-                .server
-                .parse(0, &text.sql, parse.parameter_types);
+            self.server.conn.parse(0, &text.sql, parse.parameter_types);
             let error = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 NodeError::DuplicateStatement
@@ -163,35 +135,31 @@ impl PgsqlSession {
             } else {
                 NodeError::TooManyStatements.into()
             };
-            return Break(self.refuse(&ErrorFields::error(error), header));
+            return Break(refuse(ErrorFields::error(error)));
         }
         let deallocates = matches!(&text.scanned.changes[..], [SessionChange::Deallocate(name)]
-            if self.prepared_statement(name.as_bytes()).is_some());
-        let Attached {
-            server,
-            identity,
-            entry,
-            ..
-        } = self.attached();
+            if self.state.statement(Some(self.server), name.as_bytes()).is_some());
+        let server = &mut *self.server;
         if text.has_escaped_quote {
-            server.check_quoting(Quoting::of(text.mode()), &text.sql);
+            check_quoting(server, Quoting::of(text.mode()), &text.sql);
         }
         // The proxy deallocates a protocol-level statement itself. The server gets a dummy statement
         // to deallocate instead.
-        let dummy = deallocates.then(|| [b"DEALLOCATE ", &*server.parse(0, b"", b"")].concat());
+        let dummy =
+            deallocates.then(|| [b"DEALLOCATE ", &*server.conn.parse(0, b"", b"")].concat());
         if is_named {
             server.conn.traffic().client_parses.add(1);
             server.conn.traffic().server_parses.add(1);
         }
         let mapped = ClientParse {
             name: parse.name,
-            statement: identity.new_statement(Rc::clone(&text)),
+            statement: self.identity.new_statement(Rc::clone(&text)),
             replaced: dummy.as_deref().or(text.written().map(|_| &*text.sql)),
             is_described: text.needs_no_description()
                 || is_followed_up(parse.name, &input[header.size()..]),
-            is_logged: server.log_sent(&entry.log, EventKind::Prepare),
+            is_logged: log_sent(&server.conn, &self.entry.log, EventKind::Prepare),
         };
-        if server.map(|mut map, out| map.parse(out, mapped)) == Original::Drop {
+        if server.conn.map(|mut map, out| map.parse(out, mapped)) == Original::Drop {
             return Break(drop_message(header));
         }
         let whole = self.expect_whole_execution(config, text, input);
@@ -209,28 +177,31 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        let (location, text) = self.find_on_server(config, bind.statement, header)?;
-        let Attached {
-            server,
-            state,
-            core,
-            entry,
-            ..
-        } = self.attached();
-        server.note_portal(state, entry, text, &bind);
+        let (location, text) = self.find_on_server(config, bind.statement)?;
+        let server = &mut *self.server;
+        self.state
+            .portals
+            .bind(&server.request, &mut server.pins, self.entry, text, &bind);
         if server.request.mirror.is_some() {
-            server.capture_bind(core.scope(), state, &bind, input.len() >= header.size());
+            capture_bind(
+                server,
+                self.core.scope(),
+                &self.state.portals,
+                &bind,
+                input.len() >= header.size(),
+            );
         }
         server.request.binds = Binds::Sent;
-        let is_named = !bind.statement.is_empty();
-        server.conn.traffic().binds.add(u64::from(is_named));
+        if !bind.statement.is_empty() {
+            server.conn.traffic().binds.add(1);
+        }
         server.conn.due.push(PendingResponse::new(Expects::Bind));
         let Location::Renamed(there) = location else {
             return Break(forward(header));
         };
         let length =
             u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
-        let output = server.output.get_or_insert_with(|| server.chunks.take());
+        let output = server.conn.output();
         for part in [
             b"B",
             &length.to_be_bytes()[..],
@@ -254,15 +225,14 @@ impl PgsqlSession {
         &mut self,
         config: &Rc<Snapshot>,
         text: &Rc<StatementText>,
-        header: Header,
     ) -> ControlFlow<MessageStep> {
         let facts = &text.scanned;
         if has_reserved_name(facts) {
-            return Break(self.refuse(&reserved_name_error(), header));
+            return Break(refuse(reserved_name_error()));
         }
-        let server = self.attached().server;
+        let server = &mut *self.server;
         if server.request.has_evaluated(text) {
-            server.separate_statements(config);
+            separate_statements(server, config);
             return Continue(());
         }
         server.request.evaluated = Some(Rc::clone(text));
@@ -271,34 +241,37 @@ impl PgsqlSession {
         server.request.config = Some(Rc::clone(config));
         let sent_as = SentAs::Batch(facts.class, facts.effects);
         let runs = !server.request.only_prepares();
-        let action = self.plan_prepared(config, text, sent_as, runs);
-        let mut run = self.or_refuse(run_or_error(action, facts), header)?;
+        let Plan {
+            action, next_flag, ..
+        } = self.planner(config).plan_prepared(text, sent_as);
+        // A statement that is only prepared does not set the next request's start flag.
+        if runs && next_flag != 0 {
+            self.state.flags.set_next(next_flag);
+        }
+        let mut run = or_refuse(run_or_error(action, facts))?;
         let mut late = Admission::planned(&mut run);
         if !runs {
             late.exempt();
         }
-        let Attached { server, core, .. } = self.attached();
-        let admitted = server.admit_late(core.scope(), config, late);
-        self.or_refuse(admitted, header)?;
-        let Attached {
-            server,
-            state,
-            core,
-            deadline,
-            ..
-        } = self.attached();
+        let server = &mut *self.server;
+        let admitted = admit_late(server, self.core.scope(), config, late);
+        or_refuse(admitted)?;
         if server.conn.due.limit().is_none() {
-            deadline.end_statement();
+            self.deadline.end_statement();
         }
         server.request.attempts.set_timeout(run.timeout);
         server.request.multiplex = run.multiplex;
         server.request.mirror = run.mirror;
-        server.lacks_proof |= runs && run.read.lacks_proof;
+        if runs && run.read.lacks_proof {
+            server.answer.await_proof();
+        }
         server.pins.follow_rule(run.multiplex);
-        server.continue_sequences(&mut state.sequences, facts);
-        server.separate_statements(config);
-        server.judge_late(core, config, facts);
-        server.close_others_in_batch(core, config, state, facts);
+        self.state
+            .sequences
+            .continue_with_text(&mut server.conn, &mut server.request, facts);
+        separate_statements(server, config);
+        server.judge_late(self.core, config, facts);
+        server.close_others_in_batch(self.core, config, self.state, facts);
         Continue(())
     }
 
@@ -308,20 +281,19 @@ impl PgsqlSession {
         &mut self,
         config: &Rc<Snapshot>,
         name: &[u8],
-        header: Header,
     ) -> ControlFlow<MessageStep, (Location, Option<Rc<StatementText>>)> {
-        let Some(statement) = self.prepared_statement(name).cloned() else {
+        let Some(statement) = self.state.statement(Some(self.server), name).cloned() else {
             if may_be_of_sql(name) {
                 return Continue((Location::SameName, None));
             }
-            return Break(self.refuse(&unknown_statement(name), header));
+            return Break(refuse(unknown_statement(name)));
         };
-        self.evaluate_in_batch(config, &statement.text, header)?;
-        let server = self.attached().server;
+        self.evaluate_in_batch(config, &statement.text)?;
+        let server = &mut *self.server;
         let key = server.key_for(&statement);
         let location = match server.conn.statements().locate(name, &statement, key) {
             Some(location) => location,
-            None => Location::Renamed(self.parse_again(&statement, key, header)?),
+            None => Location::Renamed(self.parse_again(&statement, key)?),
         };
         Continue((location, Some(statement.text)))
     }
@@ -333,12 +305,11 @@ impl PgsqlSession {
         &mut self,
         statement: &PreparedStatement,
         key: u64,
-        header: Header,
     ) -> ControlFlow<MessageStep, ServerName> {
-        let server = self.attached().server;
+        let server = &mut *self.server;
         // An unnamed statement that was executed at once has never been described.
         let Some(parsed) = &statement.parsed else {
-            return Break(self.refuse(&unknown_statement(b""), header));
+            return Break(refuse(unknown_statement(b"")));
         };
         let have = server.conn.state.settings.parse_parameters();
         let is_plain = statement.text.needs_no_description();
@@ -359,39 +330,43 @@ impl PgsqlSession {
         let steps = want.align_literals(&have);
         if !steps.is_empty() && server.conn.due.may_change_session() {
             // The values to restore are known only after the pending answers.
-            server.write(frontend::flush);
+            server.conn.write(frontend::flush);
             return Break(MessageStep::Hold);
         }
         if steps.iter().any(|(name, _)| {
             server
                 .transaction
-                .local
+                .settings
+                .local()
                 .iter()
                 .any(|local| local == name || local.is_empty())
         }) {
             // Switching to the settings of the first Parse would undo a SET LOCAL.
             let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
-            return Break(self.refuse(
-                &ErrorFields::error(NodeError::NotSupported.with(text)),
-                header,
-            ));
+            return Break(refuse(ErrorFields::error(
+                NodeError::NotSupported.with(text),
+            )));
         }
-        server.set_all(steps);
+        server.conn.set_all(steps);
         if statement.text.has_escaped_quote {
-            server.check_quoting(Quoting::of(statement.text.mode()), &statement.text.sql);
+            check_quoting(
+                server,
+                Quoting::of(statement.text.mode()),
+                &statement.text.sql,
+            );
         }
-        let there = server.parse(key, &statement.text.sql, &parsed.types);
+        let there = server.conn.parse(key, &statement.text.sql, &parsed.types);
         server.conn.traffic().server_parses.add(1);
-        server.set_all(have.align_literals(want));
+        server.conn.set_all(have.align_literals(want));
         if is_plain || statement.text.has_varying_columns() {
             return Continue(there);
         }
-        server.map(|mut map, out| map.compare(out, &there, key, parsed.rows));
+        server
+            .conn
+            .map(|mut map, out| map.compare(out, &there, key, parsed.rows));
         Break(MessageStep::Hold)
     }
-}
 
-impl Attached<'_> {
     /// Queues the response to an Execute of `portal`.
     pub(crate) fn expect_execute(&mut self, config: &Snapshot, portal: &[u8]) {
         let server = &mut *self.server;
@@ -404,14 +379,10 @@ impl Attached<'_> {
             logged,
             mirrored,
             ..
-        }) = self
-            .state
-            .portals
-            .iter()
-            .find(|known| *known.name == *portal)
+        }) = self.state.portals.named(portal)
         else {
             server.request.executed = server.request.executed.then(Executed::Other);
-            return self.expect(Expects::Execute);
+            return server.conn.expect(Expects::Execute);
         };
         let text = Rc::clone(text);
         let changes = changes.clone();
@@ -419,8 +390,8 @@ impl Attached<'_> {
         let mirrored = mirrored.take();
         let workload = *workload;
         let timeout = *timeout;
-        let is_logged = server.log_execute(self.core, self.entry, logged.as_deref());
-        server.separate_statements(config);
+        let is_logged = log_execute(&server.conn, self.core, self.entry, logged.as_deref());
+        separate_statements(server, config);
         let on_success = server.text_effects(
             self.core,
             self.identity,
@@ -429,7 +400,7 @@ impl Attached<'_> {
             changes,
             multiplex,
         );
-        let timer = server.timer(config, &text.scanned, workload);
+        let timer = server.request.timer(config, &text.scanned, workload);
         let begins = text.scanned.begins();
         let next = if begins {
             Executed::OnlyBegin
@@ -450,8 +421,9 @@ impl Attached<'_> {
         });
         server.conn.begin_write(text.scanned.class);
         // A batch may begin by only preparing, and execute after a Flush.
-        if !server.awaits_write {
-            server.awaits_write = fence::may_write(text.scanned.class, text.scanned.effects, false);
+        if !server.answer.is_of_write() {
+            let may_write = fence::may_write(text.scanned.class, text.scanned.effects, false);
+            server.answer.expect_write(may_write);
         }
         // CALL and DO may commit or roll back the batch's settings without any sign.
         let sets = server
@@ -469,7 +441,9 @@ impl Attached<'_> {
         if text.scanned.effects.contains(Effects::READS_CLIENT) {
             server.exchange = Exchange::CopyExpected;
         } else if text.scanned.class == StatementClass::Ddl {
-            server.vacate_for(&self.core.ctx, self.entry.id(), &text.sql);
+            server
+                .exchange
+                .vacate_for(&self.core.ctx, self.entry.id(), &text.sql);
         }
     }
 }
@@ -489,49 +463,21 @@ fn is_followed_up(name: &[u8], next: &[u8]) -> bool {
     }
 }
 
-impl AttachedServer {
-    pub(crate) fn note_portal(
-        &mut self,
-        state: &mut SessionState,
-        entry: &SessionEntry,
-        text: Option<Rc<StatementText>>,
-        bind: &Bind<'_>,
-    ) {
-        state.portals.retain(|portal| *portal.name != *bind.portal);
-        let logged = log_bind(&entry.log, bind);
-        let Some(text) = text else {
-            return;
-        };
-        let kept = state.portals.iter().map(Portal::memory).sum::<usize>();
-        if state.portals.len() >= PORTALS || kept > MEMORY_LIMIT {
-            // The effects of an untracked portal are unknown.
-            return self.pins.add(Pin::Routine);
-        }
-        let changes = text
-            .scanned
-            .changes
-            .iter()
-            .any(SessionChange::is_bound)
-            .then(|| {
-                let values = bind
-                    .arguments()
-                    .map(|arguments| arguments.values)
-                    .unwrap_or_default();
-                text.scanned
-                    .changes
-                    .iter()
-                    .map(|change| change.bind(&values))
-                    .collect()
-            });
-        state.portals.push(Portal {
-            name: bind.portal.into(),
-            text,
-            changes,
-            multiplex: self.request.multiplex,
-            timeout: self.request.attempts.timeout(),
-            workload: self.request.admission.class(),
-            logged,
-            mirrored: Cell::default(),
-        });
+/// Sends a Flush before the next statement of a batch if a time limit depends on when the
+/// previous one ends. A server otherwise buffers its answers until the Sync.
+#[inline]
+fn separate_statements(server: &mut AttachedServer, config: &Snapshot) {
+    if needs_separation(server, config) {
+        server.conn.write(frontend::flush);
     }
+    server.request.last_limit = None;
+}
+
+/// Whether [`separate_statements`] would send a Flush.
+#[inline]
+pub(crate) fn needs_separation(server: &AttachedServer, config: &Snapshot) -> bool {
+    server
+        .request
+        .last_limit
+        .is_some_and(|before| before != server.time_limit(config) || before < WHOLE_BATCH_LIMIT)
 }

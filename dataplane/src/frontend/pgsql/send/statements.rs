@@ -6,16 +6,22 @@ use std::sync::LazyLock;
 
 use quorumsql_config::RuntimeConfig;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, ServerName, next_id};
-use quorumsql_servers::backend::pgsql::settings::{SET, affects_literals, encode_step};
+use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, ServerName};
+use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::Pin;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::sql::{NameKey, StatementFacts};
 
+use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::plan::sharing::judge_text;
 use crate::frontend::pgsql::request::Request;
-use crate::frontend::pgsql::{AttachedServer, PgsqlCore, SessionState};
+use crate::frontend::pgsql::session::PgsqlCore;
+use crate::frontend::pgsql::state::SessionState;
 
 /// Whether a text may read `pg_prepared_statements`.
 #[inline]
@@ -29,6 +35,28 @@ fn own_keys(session: &SessionState) -> HashSet<u64> {
     let own = session.statements.iter();
     own.flat_map(|(_, statement)| [statement.key(), statement.private_key()])
         .collect()
+}
+
+/// Closes statements that nobody uses, so that their number is bounded. If `request` lists the
+/// connection's statements, closes all that are not its session's.
+pub(crate) fn close_old_statements(
+    conn: &mut Connection,
+    session: &SessionState,
+    request: &Request,
+) {
+    if conn.status == TransactionStatus::Failed {
+        return;
+    }
+    let prepared = &mut conn.state.prepared;
+    let verdict = &request.verdict;
+    let old = if verdict.lists_statements || verdict.texts().any(|text| lists_statements(text)) {
+        prepared.take_others(&own_keys(session))
+    } else {
+        prepared.take_old()
+    };
+    if !old.is_empty() {
+        conn.map(|mut map, out| map.close_own(out, &old));
+    }
 }
 
 impl AttachedServer {
@@ -46,7 +74,8 @@ impl AttachedServer {
         };
         let has_local = self
             .transaction
-            .local
+            .settings
+            .local()
             .iter()
             .any(|name| affects_literals(name));
         if has_local || self.pins.has(Pin::Unread) || self.conn.due.may_change_literals() {
@@ -57,25 +86,6 @@ impl AttachedServer {
             return statement.private_key();
         }
         parsed.id
-    }
-
-    /// Closes statements that nobody uses, so that their number is bounded. If `request` lists the
-    /// connection's statements, closes all that are not its session's.
-    pub(crate) fn close_old_statements(&mut self, session: &SessionState, request: &Request) {
-        if self.conn.status == TransactionStatus::Failed {
-            return;
-        }
-        let prepared = &mut self.conn.state.prepared;
-        let verdict = &request.verdict;
-        let old = if verdict.lists_statements || verdict.texts().any(|text| lists_statements(text))
-        {
-            prepared.take_others(&own_keys(session))
-        } else {
-            prepared.take_old()
-        };
-        if !old.is_empty() {
-            self.map(|mut map, out| map.close_own(out, &old));
-        }
     }
 
     /// Closes the statements of other sessions before a later statement of a batch lists them. That
@@ -91,7 +101,7 @@ impl AttachedServer {
             return;
         }
         let is_checked = self.request.multiplex != Some(Multiplex::AssumeStateless);
-        let code_lists = is_checked && self.judge_text(core, config, facts).lists_statements;
+        let code_lists = is_checked && judge_text(self, core, config, facts).lists_statements;
         if !code_lists && !lists_statements(facts) {
             return;
         }
@@ -99,43 +109,23 @@ impl AttachedServer {
         // After an error, the server skips these messages, so the statements stay retired.
         let prepared = &mut self.conn.state.prepared;
         for number in prepared.retire_others(&own_keys(session)).to_vec() {
-            self.write(|out| frontend::close(out, Target::Statement, &ServerName::of(number)));
+            self.conn
+                .write(|out| frontend::close(out, Target::Statement, &ServerName::of(number)));
             let closed = PendingResponse::own(Expects::Close, OnSuccess::Nothing);
             self.conn.due.push(closed);
         }
     }
+}
 
-    /// Sends a Parse for the statement with this `key`, and returns its new name. A key of 0 means
-    /// that the statement is used only once.
-    pub(crate) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
-        self.map(|mut map, out| map.parse_own(out, key, sql, types))
-    }
-
-    /// Sets parameters within the client's batch.
-    pub(crate) fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
-        for step in steps {
-            self.run_in_batch(SET, |out, name| encode_step(out, name, step));
-        }
-    }
-
-    /// Runs an internal statement within the client's batch, which fails with it. `execute` appends
-    /// the Bind and the Execute, given the unique name of the statement and its portal.
-    pub(crate) fn run_in_batch(&mut self, sql: &[u8], execute: impl FnOnce(&mut Vec<u8>, &[u8])) {
-        let name = ServerName::of(next_id());
-        self.write(|out| {
-            frontend::parse(out, &name, sql, b"");
-            execute(out, &name);
-            frontend::close(out, Target::Statement, &name);
-        });
-        for expects in [
-            Expects::Parse,
-            Expects::Bind,
-            Expects::Execute,
-            Expects::Close,
-        ] {
-            self.conn
-                .due
-                .push(PendingResponse::own(expects, OnSuccess::Nothing));
-        }
-    }
+/// PostgreSQL's error for a statement that was not prepared.
+pub(crate) fn unknown_statement(name: &[u8]) -> ErrorFields {
+    let text = if name.is_empty() {
+        "unnamed prepared statement does not exist".to_owned()
+    } else {
+        format!(
+            "prepared statement \"{}\" does not exist",
+            String::from_utf8_lossy(name)
+        )
+    };
+    ErrorFields::error(NodeError::UnknownStatement.with(text))
 }

@@ -1,7 +1,7 @@
 //! Forwards the messages of an unnamed statement in one step, if it changes nothing in the session.
 //!
-//! Most drivers send a statement as one [`Execution`] and a Sync. Once its Parse is planned, the
-//! other messages need only their responses queued. A batch of inserts repeats the same execution
+//! Most drivers send a statement as one [execution](executions) and a Sync. Once its Parse is planned,
+//! the other messages need only their responses queued. A batch of inserts repeats the same execution
 //! with other values, and these repetitions need no plan either.
 
 use std::rc::Rc;
@@ -9,35 +9,16 @@ use std::rc::Rc;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::pgsql::execution::Execution;
 use quorumsql_wire::pgsql::frontend::Bind;
-use quorumsql_wire::sql::{Effects, StatementClass};
 
-use crate::frontend::pgsql::attached::required;
+use super::Sending;
+use super::checks::pass_fence_again;
+use super::execute::needs_separation;
+use crate::frontend::pgsql::input::messages::{SYNC, executions};
 use crate::frontend::pgsql::request::Binds;
-use crate::frontend::pgsql::{PgsqlSession, Portal};
+use crate::frontend::pgsql::state::Portal;
 
-pub(crate) const SYNC: &[u8] = b"S\0\0\0\x04";
-
-/// The executions of `text` at the start of `input`. Only a plain read or write has any.
-pub(crate) fn executions(
-    text: &StatementText,
-    mut input: &[u8],
-) -> impl Iterator<Item = Execution> {
-    use StatementClass::{LockingRead, Read, Write};
-    let facts = &text.scanned;
-    let is_plain = matches!(facts.class, Read | LockingRead | Write)
-        && facts.changes.is_empty()
-        && !facts.effects.contains(Effects::READS_CLIENT)
-        && text.written().is_none();
-    std::iter::from_fn(move || {
-        let next = Execution::at(is_plain.then_some(input)?, &text.sql, &text.types)?;
-        input = &input[next.size..];
-        Some(next)
-    })
-}
-
-impl PgsqlSession {
+impl Sending<'_> {
     /// Queues the responses to the rest of the execution that begins `input`, whose Parse has been
     /// handled, and to a Sync or repetitions after it. Returns the number of bytes to forward, or
     /// `None` if each message must be handled on its own.
@@ -49,32 +30,38 @@ impl PgsqlSession {
         input: &[u8],
     ) -> Option<usize> {
         let execution = executions(&text, input).next()?;
-        let server = required(self.server.as_deref());
+        let server = &*self.server;
         // With workload classes, each Execute is admitted on its own.
         if config.pgsql.workload.is_some()
             || self.needs_each_message(config, &text)
-            || server.pass_fence_again(&self.core, &self.phase).is_break()
+            || pass_fence_again(server, self.core, self.phase).is_break()
         {
             return None;
         }
         let current = self.config();
-        let mut attached = self.attached();
+
         // Only a trace and a change of the session would read the values.
         let bind = Bind {
             portal: b"",
             statement: b"",
             rest: b"",
         };
-        (attached.server).note_portal(attached.state, attached.entry, Some(text), &bind);
-        attached.server.request.binds = Binds::Sent;
-        attached.expect(Expects::Bind);
+        self.state.portals.bind(
+            &self.server.request,
+            &mut self.server.pins,
+            self.entry,
+            Some(text),
+            &bind,
+        );
+        self.server.request.binds = Binds::Sent;
+        self.server.conn.expect(Expects::Bind);
         if execution.describes {
-            attached.expect(Expects::Describe);
+            self.server.conn.expect(Expects::Describe);
         }
-        attached.expect_execute(&current, b"");
+        self.expect_execute(&current, b"");
         let rest = &input[execution.size..];
         let further = if rest.starts_with(SYNC) {
-            attached.expect(Expects::Sync);
+            self.server.conn.expect(Expects::Sync);
             SYNC.len()
         } else {
             self.expect_repetitions(config, rest)
@@ -91,8 +78,8 @@ impl PgsqlSession {
         };
         let text = Rc::clone(&portal.text);
         let workload = portal.workload;
-        let server = self.attached().server;
-        let timer = server.timer(config, &text.scanned, workload);
+        let server = &mut *self.server;
+        let timer = server.request.timer(config, &text.scanned, workload);
         let due = &mut server.conn.due;
         let limit = due.last().and_then(|execute| execute.limit);
         let longest = config.pgsql.variables.max_allowed_packet as usize;
@@ -121,11 +108,15 @@ impl PgsqlSession {
 
     /// The unnamed portal, if `input` repeats its statement and would leave the session as it is.
     fn repeated_portal(&self, config: &Snapshot, input: &[u8]) -> Option<&Portal> {
-        let server = required(self.server.as_deref());
+        let server = &*self.server;
         let request = &server.request;
         let text = &server.conn.due.newly_unnamed()?.text;
         executions(text, input).next()?;
-        let portal = self.state.portals.last().filter(|it| it.name.is_empty())?;
+        let portal = self
+            .state
+            .portals
+            .last()
+            .filter(|last| last.name.is_empty())?;
         let has_same_plan = Rc::ptr_eq(&portal.text, text)
             && request.has_evaluated(text)
             && portal.multiplex == request.multiplex
@@ -142,11 +133,11 @@ impl PgsqlSession {
     /// Whether something must be recorded, checked or sent between the messages that run `text`.
     #[inline]
     fn needs_each_message(&self, config: &Snapshot, text: &StatementText) -> bool {
-        let server = required(self.server.as_deref());
+        let server = &*self.server;
         self.entry.log.is_tracing()
             || self.core.hold.is_active()
             || text.has_escaped_quote
             || server.request.mirror.is_some()
-            || server.needs_separation(config)
+            || needs_separation(server, config)
     }
 }

@@ -21,8 +21,9 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::startup::{Replication, StartupParameters};
 
+use super::login::identity::PgsqlIdentity;
 use super::login::new_key;
-use super::{PgsqlCore, PgsqlIdentity, shutdown};
+use super::session::{PgsqlCore, shutdown};
 use crate::frontend::tunnel::ending::{self, Ending};
 use crate::frontend::tunnel::{self, Client};
 use crate::worker::WorkerContext;
