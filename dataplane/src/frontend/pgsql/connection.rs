@@ -1,248 +1,256 @@
-//! Decides when a session keeps its server connection between requests, and releases it.
+//! A server connection with the bytes that the present event has collected for it, and the proxy's
+//! own commands.
 
+use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
-use std::time::Duration;
 
-use quorumsql_errors::ServerErrorKind;
-use quorumsql_io::driver;
-use quorumsql_servers::backend::pgsql::pending::OnSuccess;
-use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::sql::{Effects, exclusive_database};
+use quorumsql_io::{Chunk, ChunkPool, driver};
+use quorumsql_policy::pipeline::long::LONG_TEXT;
+use quorumsql_servers::backend::pgsql::Pgsql;
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
+use quorumsql_servers::backend::pgsql::settings::{SET, encode_step};
+use quorumsql_servers::pool::{Owner, PooledConnection, Residue};
+use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use super::deadline::Deadline;
-use super::messages::{LONGEST, MessageStep};
-use super::request::Request;
-use super::{AttachedServer, Exchange, PgsqlCore, PgsqlSession, Phase};
-use crate::session::parts::last_id::QUESTION_WAIT;
-use crate::worker::WorkerContext;
-use crate::worker::session::Signal;
-use crate::worker::vacate::Vacating;
+use super::SMALL_MESSAGE;
 
-/// How long the reset of a connection may take after its session has ended.
-const RESET_LIMIT: Duration = Duration::from_secs(5);
+pub(crate) struct Connection {
+    pooled: PooledConnection<Pgsql>,
+    tenure: Tenure,
+    output: Option<Chunk>,
+    /// The worker's buffers, for `output`.
+    chunks: ChunkPool,
+}
 
-impl PgsqlSession {
-    /// Fails the client's next message with `fields`, together with the request that the message
-    /// begins.
-    #[cold]
-    pub(super) fn fail(&mut self, fields: &ErrorFields) {
-        self.abandon_ping();
-        let request = self.phase.take_waiting();
-        if let Some(request) = &request {
-            self.planner(&self.config()).count_unsent(request, fields);
-            if fields.kind() == ServerErrorKind::QueryCanceled {
-                self.fail_transaction(request, fields);
-            }
-        }
-        if request.is_some_and(|request| request.sets_context)
-            && self.status() == TransactionStatus::Idle
-        {
-            self.phase = Phase::Ending(Box::new(fields.clone()));
-            return;
-        }
-        if let Some(server) = &mut self.server {
-            server.end_replay();
-        }
-        if let Some(input) = &self.input.bytes
-            && let Ok(Some(header)) = Header::decode(input, LONGEST)
-            && let MessageStep::Pass(passing) = self.refuse(fields, header)
-        {
-            self.input.passing = passing;
+/// For how long a session may hold a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Tenure {
+    Own,
+    /// The connection is a pipeline's, so its next bytes may be another session's answer. It is lent
+    /// for one poll: to send one plain read, or to relay one whole answer.
+    Lent,
+}
+
+impl Deref for Connection {
+    type Target = PooledConnection<Pgsql>;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &self.pooled
+    }
+}
+
+impl DerefMut for Connection {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.pooled
+    }
+}
+
+impl Connection {
+    #[inline]
+    pub(crate) fn new(pooled: PooledConnection<Pgsql>, chunks: &ChunkPool) -> Self {
+        let tenure = if pooled.is_pipelined() {
+            Tenure::Lent
+        } else {
+            Tenure::Own
+        };
+        Self {
+            pooled,
+            tenure,
+            output: None,
+            chunks: chunks.clone(),
         }
     }
 
-    /// Releases the connection if the server is idle and no pin is left. First queries the server
-    /// if only the server knows whether a pin has ended, what value a setting has, or what stored
-    /// code has left.
-    pub(super) fn keep_or_release(&mut self) {
-        let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
-            // The session has nothing to release, or its waiting request needs the connection.
+    #[inline]
+    pub(crate) fn into_pooled(self) -> PooledConnection<Pgsql> {
+        self.pooled
+    }
+
+    #[inline]
+    pub(crate) fn tenure(&self) -> Tenure {
+        self.tenure
+    }
+
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        self.output.is_some()
+    }
+
+    /// Sends the collected bytes.
+    #[inline]
+    pub(crate) fn flush(&mut self) {
+        let Some(output) = self.output.take() else {
             return;
         };
-        if !server.conn.due.is_idle()
-            || server.output.is_some()
-            || server.conn.status != TransactionStatus::Idle
-        {
-            return;
-        }
-        if server.pins.may_give_way() {
-            server.review_hold(&self.core);
-        }
-        if server.pins.has(Pin::Unread)
-            && let Some(question) = server.question_of_settings()
-        {
-            server.send_question(OnSuccess::ReadSettings, &question);
-        } else if !server.pins.is_empty() {
-            server.tickets.retain(server.pins);
-            if server.send_check(&self.core) {
-                self.deadline = Deadline::New;
-            }
-        } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
-            // A hold keeps the connection anyway, and stored code's residue needs its owner's end.
-            let is_plain = !self.core.hold.is_active()
-                && !server.conn.is_reserved()
-                && !server.conn.state.residue.exists();
-            if server.request.awaits_question && is_plain {
-                return self.last_id.keep(server.conn, QUESTION_WAIT);
-            }
-            self.core.release(server.conn);
-            (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
+        self.cells().bytes_sent.add(output.len() as u64);
+        self.traffic().bytes_sent.add(output.len() as u64);
+        if output.len() > driver::SLICE {
+            self.link().send_in_slices(Rc::new(output));
+        } else {
+            self.link().send(output);
         }
     }
 
-    /// Resets or closes the connection when the session ends, so that no other client sees its
-    /// state.
+    /// Forwards the first `length` bytes of the client's `chunk`, and returns the others. No copy is
+    /// made if those bytes fill the chunk and no output waits before them.
+    #[inline]
+    pub(crate) fn forward(&mut self, mut chunk: Chunk, length: usize) -> Option<Chunk> {
+        match &mut self.output {
+            _ if length == 0 => {}
+            None if length == chunk.len() => {
+                self.output = Some(chunk);
+                return None;
+            }
+            // Copy what follows a long message, and not the message.
+            None if length > LONG_TEXT.max(chunk.len() / 2) => {
+                let following = self.chunks.copy_of(&chunk[length..]);
+                chunk.truncate(length);
+                self.output = Some(chunk);
+                return Some(following);
+            }
+            Some(waiting) => waiting.extend_from_slice(&chunk[..length]),
+            none => {
+                // The rest of the input is likely to follow.
+                let output = none.insert(if chunk.len() > SMALL_MESSAGE / 4 {
+                    self.chunks.take_large()
+                } else {
+                    self.chunks.take()
+                });
+                output.extend_from_slice(&chunk[..length]);
+            }
+        }
+        chunk.advance(length);
+        (!chunk.is_empty()).then_some(chunk)
+    }
+
+    /// The buffer for the server's next bytes.
+    #[inline]
+    pub(crate) fn output(&mut self) -> &mut Chunk {
+        self.output.get_or_insert_with(|| self.chunks.take())
+    }
+
+    /// Queues the response to a client's message that has no effect on the session.
+    #[inline]
+    pub(crate) fn expect(&mut self, expects: Expects) {
+        self.due.push(PendingResponse::new(expects));
+    }
+
+    /// Appends the proxy's own messages for the server.
+    pub(crate) fn write(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::with_capacity(128);
+        encode(&mut bytes);
+        self.output().extend_from_slice(&bytes);
+    }
+
+    /// Lets `map` turn a message into bytes for the server, and into the responses that are due.
+    #[inline]
+    pub(crate) fn map<T>(&mut self, map: impl FnOnce(StatementMap<'_>, &mut Vec<u8>) -> T) -> T {
+        let mut bytes = Vec::new();
+        let mapped = map(self.statements(), &mut bytes);
+        if !bytes.is_empty() {
+            self.output().extend_from_slice(&bytes);
+        }
+        mapped
+    }
+
+    /// Sends an internal statement in the extended protocol. Unlike a Query, this leaves the
+    /// client's unnamed portal open.
     #[cold]
-    pub(super) fn give_up_connection(&mut self) {
-        // Cancel a running statement, which would keep running if the socket were only closed.
-        let _ends_anyway = self.cancel_statement(None);
-        self.core
-            .account
-            .pool
-            .recycle_reserved_of(self.entry.holder());
-        self.core.reset_marked();
-        self.last_id.release();
-        if let Some(server) = self.server.take() {
-            self.reset_or_close(*server);
-        }
-    }
-
-    fn reset_or_close(&mut self, mut server: AttachedServer) {
-        server.end_reading();
-        let is_usable = server.conn.due.is_idle()
-            && server.rest.is_none()
-            && server.conn.link.unsent() == 0
-            && !server.conn.may_be_cancelled()
-            && !server.conn.is_pipelined();
-        // A reset may not clear hidden state, so the connection is closed.
-        if !is_usable || server.conn.tainted || server.pins.has_hidden_state() {
-            return;
-        }
-        let may_have_origin = server.check.suspects_anything();
-        let mut conn = server.conn;
-        let ctx = Rc::clone(&self.core.ctx);
-        let mut hold = std::mem::take(&mut self.core.hold);
-        driver::spawn(async move {
-            let reset = Box::pin(conn.reset());
-            let outcome = ctx.ticker().guard(RESET_LIMIT, reset).await;
-            // No reset ends a replication origin.
-            if matches!(outcome, Ok(Ok(())))
-                && may_have_origin
-                && conn.shows_state().await != Some(false)
-            {
-                return;
-            }
-            match outcome {
-                Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
-                Ok(Ok(())) => hold.release(conn, false),
-                failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
-            }
+    pub(crate) fn send_own_statement(&mut self, sql: &str) {
+        let name = ServerName::of(next_id());
+        self.send_internal_command(OnSuccess::Nothing, |out| {
+            frontend::parse(out, &name, sql.as_bytes(), b"");
+            frontend::bind(out, &name, &name, &[0; 6]);
+            frontend::execute(out, &name, 0);
+            frontend::close(out, Target::Portal, &name);
+            frontend::close(out, Target::Statement, &name);
+            frontend::sync(out);
         });
     }
 
-    /// The configuration of the waiting or running request, or the newest if there is no request.
-    pub(super) fn config(&self) -> Rc<Snapshot> {
-        let in_flight = || self.server.as_ref().map(|server| &server.request);
-        self.core.config_of(self.phase.waiting().or_else(in_flight))
-    }
-
-    /// Whether the server has received part of a batch, but not its Sync.
-    pub(super) fn is_in_batch(&self) -> bool {
-        self.server
-            .as_ref()
-            .is_some_and(|server| server.conn.due.awaits_sync())
-    }
-
-    /// Gives up a connection to a former writer that is kept only for `lastval()`, unless `request`
-    /// asks for that. Each write renews the pin, so the session would otherwise write there until
-    /// a statement is cut off.
-    #[inline(never)]
-    pub(super) fn leave_former_writer(&mut self, request: &Request) {
-        let may_leave = |server: &mut Box<AttachedServer>| {
-            !server.conn.is_current()
-                && server.conn.row().is_demoted()
-                && server.is_idle()
-                && !server.pins.is_hard()
-                && !request.effects.contains(Effects::LAST_INSERT_ID)
-        };
-        if let Some(server) = self.server.take_if(may_leave) {
-            self.core.release(server.conn);
-        }
-    }
-}
-
-impl AttachedServer {
-    /// Whether the server accepts COPY data from the client.
-    pub(super) fn is_copying(&self) -> bool {
-        matches!(self.exchange, Exchange::Copying { .. })
-    }
-
-    /// Whether nothing is on its way to or from the server.
-    #[inline]
-    fn is_quiet(&self) -> bool {
-        self.conn.due.is_idle() && self.output.is_none() && self.rest.is_none()
-    }
-
-    /// Whether the connection is quiet, and has no transaction.
-    pub(super) fn is_idle(&self) -> bool {
-        self.conn.status == TransactionStatus::Idle && self.is_quiet()
-    }
-
-    /// Whether the statement is over, but its cancel request is still in flight.
-    ///
-    /// The server usually ends the statement before it closes the request's socket. Until then the
-    /// request could hit the next statement, so a release would have to close the connection.
-    /// PgBouncer waits in the same way (`SV_BEING_CANCELED` in `release_server`).
-    #[inline]
-    pub(super) fn awaits_cancel(&self) -> bool {
-        self.conn.cancel.is_some() && self.is_quiet()
-    }
-
-    /// Whether the session keeps the connection, whatever its next statement is.
-    pub(super) fn is_kept(&self) -> bool {
-        !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
-    }
-
-    /// Whether a new connection may succeed where this one fails: the cause may be settings that
-    /// another client has left here.
-    pub(super) fn is_replaceable(&self) -> bool {
-        !self.is_kept() && self.conn.state.settings != self.conn.state.opened
-    }
-
-    /// Closes the pooled connections to a database if the DDL in `sql` needs exclusive use of that
-    /// database.
+    /// Sends internal commands, which must yield exactly one ReadyForQuery. The client does not see
+    /// their answer.
     #[cold]
-    pub(super) fn vacate_for(&mut self, ctx: &Rc<WorkerContext>, session: u32, sql: &[u8]) {
-        if let Some(database) = exclusive_database(sql) {
-            self.exchange = Exchange::Vacating {
-                _guard: Vacating::start(ctx, database, session),
-            };
+    pub(crate) fn send_internal_command(
+        &mut self,
+        on_success: OnSuccess,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.write(encode);
+        self.due
+            .push(PendingResponse::own(Expects::OwnCommands, on_success));
+    }
+
+    /// Sends an internal Query.
+    #[cold]
+    pub(crate) fn send_question(&mut self, on_success: OnSuccess, sql: &str) {
+        self.send_internal_command(on_success, |out| frontend::query(out, sql.as_bytes()));
+    }
+
+    /// Sends a Parse for the statement with this `key`, and returns its new name. A key of 0 means
+    /// that the statement is used only once.
+    pub(crate) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
+        self.map(|mut map, out| map.parse_own(out, key, sql, types))
+    }
+
+    /// Sets parameters within the client's batch.
+    pub(crate) fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
+        for step in steps {
+            self.run_in_batch(SET, |out, name| encode_step(out, name, step));
         }
     }
 
-    /// Frees the last request's configuration, cache fill and workload slot once everything is
-    /// answered.
-    pub(super) fn release_config(&mut self) {
-        if self.conn.due.is_empty() {
-            self.request.config = None;
-            self.request.cache.leave();
-            let is_open = self.conn.status != TransactionStatus::Idle;
-            self.request
-                .admission
-                .finish(&mut self.transaction.slot, is_open);
+    /// Runs an internal statement within the client's batch, which fails with it. `execute` appends
+    /// the Bind and the Execute, given the unique name of the statement and its portal.
+    pub(crate) fn run_in_batch(&mut self, sql: &[u8], execute: impl FnOnce(&mut Vec<u8>, &[u8])) {
+        let name = ServerName::of(next_id());
+        self.write(|out| {
+            frontend::parse(out, &name, sql, b"");
+            execute(out, &name);
+            frontend::close(out, Target::Statement, &name);
+        });
+        for expects in [
+            Expects::Parse,
+            Expects::Bind,
+            Expects::Execute,
+            Expects::Close,
+        ] {
+            self.due
+                .push(PendingResponse::own(expects, OnSuccess::Nothing));
         }
     }
-}
 
-impl PgsqlCore {
-    /// The configuration of `request`, or the newest if the request has none.
-    pub(super) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
-        request
-            .and_then(|request| request.config.clone())
-            .unwrap_or_else(|| self.ctx.config())
+    /// Whether the server owes the answer to a ping. Nothing is sent behind a ping.
+    pub(crate) fn is_pinging(&self) -> bool {
+        let head = self.due.head();
+        head.is_some_and(|head| matches!(head.on_success, OnSuccess::Ping))
+    }
+
+    /// Whether the server works on the check, and on nothing of the client's.
+    pub(crate) fn is_checking(&self) -> bool {
+        let head = self.due.head();
+        head.is_some_and(|head| matches!(head.on_success, OnSuccess::Check(_)))
+    }
+
+    /// Marks the connection for a reset before another client, if the code that is sent `needs_reset`.
+    #[inline]
+    pub(crate) fn mark_if(&mut self, needs_reset: bool, owner: &Owner) {
+        if needs_reset {
+            self.state.residue = Residue::of(owner);
+        }
+    }
+
+    /// Resets a connection on which another client's stored code has run. The reset has waited for this
+    /// moment because it then travels with the next statement, and replaces `DISCARD SEQUENCES`.
+    #[inline]
+    pub(crate) fn reset_if_foreign(&mut self, owner: &Owner) {
+        if self.state.residue.is_foreign_to(owner) {
+            for sql in self.state.begin_reset() {
+                self.send_question(OnSuccess::Nothing, &sql);
+            }
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! The PostgreSQL side of a tunnel.
 
 use std::pin::Pin;
-
 use std::task::Context;
 
 use quorumsql_config::Protocol;
@@ -14,12 +13,11 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use super::TunnelKind;
 use super::dialogue::Dialogue;
 use super::observer::Observer;
-use crate::frontend::pgsql::PgsqlCore;
-use crate::frontend::pgsql::failover::ends_ack_wait;
+use crate::frontend::pgsql::answer::commit::ends_ack_wait;
+use crate::frontend::pgsql::session::PgsqlCore;
 use crate::frontend::tunnel::ending::{Activity, Ending};
 use crate::frontend::tunnel::{FAST_FORWARD, Listening, Passed, Stream};
 use crate::session::parts::{CommitWatch, UNACKNOWLEDGED, doubt};
-
 use crate::worker::session::SessionGuard;
 
 pub(super) struct PgsqlStream<'a> {
