@@ -53,8 +53,6 @@ pub(crate) enum Stop {
     GiveWay,
     /// The open transaction may not go on, for this reason. Closing its connection rolls it back.
     Fenced(String),
-    /// The proxy answers the request's batch itself.
-    Local(Box<LocalBatch>),
 }
 
 impl Stop {
@@ -99,6 +97,17 @@ impl Phase {
             Some(request)
         } else {
             None
+        }
+    }
+
+    /// Takes the local batch out, which leaves [`Self::Serving`]. Any other phase stays as it is.
+    pub(crate) fn take_local(&mut self) -> Option<Box<LocalBatch>> {
+        match std::mem::take(self) {
+            Self::Local(batch) => Some(batch),
+            other => {
+                *self = other;
+                None
+            }
         }
     }
 

@@ -25,6 +25,7 @@ use super::attached::{is_between_transactions, required};
 use super::input::Passing;
 use super::input::messages::MessageStep;
 use super::phase::{Phase, Stop};
+use super::plan::PlanStop;
 use super::plan::admission::admit;
 use super::plan::drain::follow_cutovers;
 use super::plan::mapping::follow_mapping;
@@ -55,7 +56,7 @@ impl PgsqlSession {
                 }
                 match self.planning(config).plan(header, source) {
                     Continue(request) => request,
-                    Break(stop) => return Break(self.stop(config, Request::default(), stop)),
+                    Break(stop) => return Break(self.stop_plan(stop)),
                 }
             }
         };
@@ -158,6 +159,19 @@ impl PgsqlSession {
         Continue(())
     }
 
+    /// Carries out the plan's decision to make no request, and returns the step for the message.
+    #[inline(never)]
+    fn stop_plan(&mut self, stop: PlanStop) -> MessageStep {
+        match stop {
+            PlanStop::Over(step) => step,
+            PlanStop::Local(batch) => {
+                self.phase = Phase::Local(batch);
+                // The message stays in the input, and is handled again at once.
+                MessageStep::Pass(Passing::default())
+            }
+        }
+    }
+
     /// Carries out a step's decision to stop `request`, and returns the step for its message.
     #[inline(never)]
     fn stop(&mut self, config: &Snapshot, mut request: Request, stop: Stop) -> MessageStep {
@@ -165,10 +179,6 @@ impl PgsqlSession {
         let read_again = MessageStep::Pass(Passing::default());
         match stop {
             Stop::Over(step) => step,
-            Stop::Local(batch) => {
-                self.phase = Phase::Local(batch);
-                read_again
-            }
             Stop::Hold => {
                 self.phase.keep(request);
                 MessageStep::Hold

@@ -251,20 +251,29 @@ impl RowFinder {
 
     /// Advances past the packet that begins with `start`. Returns whether the packet is a row.
     fn advance(&mut self) -> bool {
-        let eof = usize::from(self.has_eof_behind_columns);
         let before = self.place;
         self.place = match (before, &self.start[HEADER_LEN..]) {
             (Place::BeforeResult, [] | [0x00 | 0xff, ..]) => Place::BeforeResult,
             (Place::BeforeResult, &[0xfc, low, high]) => {
-                Place::BeforeRows(usize::from(u16::from_le_bytes([low, high])) + eof)
+                self.before_rows(usize::from(u16::from_le_bytes([low, high])))
             }
-            (Place::BeforeResult, [columns, ..]) => Place::BeforeRows(usize::from(*columns) + eof),
+            (Place::BeforeResult, [columns, ..]) => self.before_rows(usize::from(*columns)),
             (Place::BeforeRows(0 | 1), _) => Place::Rows,
             (Place::BeforeRows(left), _) => Place::BeforeRows(left - 1),
             (Place::Rows, [0xfe | 0xff, ..]) if !self.continues => Place::BeforeResult,
             (Place::Rows, _) => Place::Rows,
         };
         matches!((before, self.place), (Place::Rows, Place::Rows))
+    }
+
+    /// The place after a result's column count. One packet for each column precedes the rows, and
+    /// for some clients an EOF packet.
+    fn before_rows(&self, columns: usize) -> Place {
+        if self.has_eof_behind_columns {
+            Place::BeforeRows(columns + 1)
+        } else {
+            Place::BeforeRows(columns)
+        }
     }
 }
 

@@ -118,16 +118,17 @@ impl Acquiring<'_> {
         if !server.is_ready(self.state, request) {
             self.entry.log.enter(logs::Phase::Connect);
             align(&mut server.conn, self.state);
-        } else if self.transaction.is_deferred() {
-            return Break(Stop::Begin);
-        } else if !self
-            .state
-            .sequences
-            .begin_anew(&mut server.conn, &server.request, request)
-        {
-            return Continue(());
+            return Break(Stop::Hold);
         }
-        Break(Stop::Hold)
+        if self.transaction.is_deferred() {
+            return Break(Stop::Begin);
+        }
+        let begins_anew =
+            (self.state.sequences).begin_anew(&mut server.conn, &server.request, request);
+        if begins_anew {
+            return Break(Stop::Hold);
+        }
+        Continue(())
     }
 
     /// Waits for a connection from the pool. If none comes, returns the error with which the waiting

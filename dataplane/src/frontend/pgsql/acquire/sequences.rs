@@ -25,6 +25,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::sql::{Effects, StatementClass};
 
+use crate::frontend::pgsql::attached::AttachedServer;
 use crate::frontend::pgsql::changes::raises_isolation;
 use crate::frontend::pgsql::connection::Connection;
 use crate::frontend::pgsql::plan::begin::plain_end;
@@ -152,33 +153,60 @@ impl Sequences {
     }
 
     /// Prepares the connection for a new request: discards foreign values if the request may see
-    /// them, and stamps the connection if the request may take a number.
+    /// them, and stamps the connection if the request may take a number. `server` still has the
+    /// previous request.
     pub(crate) fn begin_request(
         &mut self,
-        conn: &mut Connection,
-        pins: &mut PinSet,
+        server: &mut AttachedServer,
         config: &Snapshot,
         (writes, key): (&RefCell<Writes>, u64),
-        last: &Request,
         request: &mut Request,
         has_deferred_begin: bool,
     ) {
+        self.age_pin(&mut server.pins);
+        let uses_sequences = request.uses_sequences();
+        let is_empty = has_empty_transaction(&server.conn, &server.request);
+        request.note_opening(&server.conn, is_empty);
+        self.discard_if_needed(
+            &mut server.conn,
+            request,
+            uses_sequences,
+            is_empty,
+            has_deferred_begin,
+        );
+        if !uses_sequences {
+            return;
+        }
+        let reads = request.effects.contains(Effects::LAST_INSERT_ID);
+        self.are_read |= reads;
+        self.is_answered |= reads && !request.only_prepares();
+        // A statement that reads a last value may also take a number, by a column's default.
+        self.restamp(&mut server.conn.state.sequences);
+        self.keep_for_question(server, config, (writes, key), request, has_deferred_begin);
+    }
+
+    /// Counts one statement against [`Pin::Sequence`], and removes the pin after the last.
+    #[inline]
+    fn age_pin(&mut self, pins: &mut PinSet) {
         if pins.has(Pin::Sequence) {
             self.pinned_for = self.pinned_for.saturating_sub(1);
             if self.pinned_for == 0 {
                 pins.remove(Pin::Sequence);
             }
         }
-        let uses_sequences = request.uses_sequences();
-        let is_empty = has_empty_transaction(conn, last);
-        if request.begins() {
-            let follows_nothing = is_empty || conn.status == TransactionStatus::Idle;
-            request.opening = if request.only_begins() && follows_nothing {
-                Opening::EmptyTransaction
-            } else {
-                Opening::Begin
-            };
-        }
+    }
+
+    /// Discards foreign values if `request` may see them, or if a later discard would come too late
+    /// for its transaction. `is_empty` is true if the open transaction has had only BEGINs.
+    #[inline]
+    fn discard_if_needed(
+        self,
+        conn: &mut Connection,
+        request: &mut Request,
+        uses_sequences: bool,
+        is_empty: bool,
+        has_deferred_begin: bool,
+    ) {
         let is_first_work = is_empty && !request.only_ends() && !can_discard_after(conn, request);
         match conn.status {
             _ if self.spares_discard(request) => {}
@@ -200,14 +228,21 @@ impl Sequences {
             }
             _ => {}
         }
-        if !uses_sequences {
-            return;
-        }
+    }
+
+    /// Keeps the connection for the session if a question for the numbers of `request`, such as
+    /// `lastval()`, may follow: briefly by `awaits_question`, or for some statements by a pin.
+    #[inline]
+    fn keep_for_question(
+        &mut self,
+        server: &mut AttachedServer,
+        config: &Snapshot,
+        (writes, key): (&RefCell<Writes>, u64),
+        request: &mut Request,
+        has_deferred_begin: bool,
+    ) {
+        let conn = &server.conn;
         let reads = request.effects.contains(Effects::LAST_INSERT_ID);
-        self.are_read |= reads;
-        self.is_answered |= reads && !request.only_prepares();
-        // A statement that reads a last value may also take a number, by a column's default.
-        self.restamp(&mut conn.state.sequences);
         let delay = config
             .variables(Protocol::Pgsql)
             .auto_increment_delay_multiplex;
@@ -227,7 +262,7 @@ impl Sequences {
         let is_named =
             request.effects.contains(Effects::NEXTVAL) && conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && may_keep {
-            pins.add(Pin::Sequence);
+            server.pins.add(Pin::Sequence);
             self.is_answered = false;
             self.pinned_for = delay.try_into().unwrap_or(u16::MAX);
         }
@@ -313,6 +348,20 @@ fn can_discard_after(conn: &Connection, request: &Request) -> bool {
 }
 
 impl Request {
+    /// Notes whether a BEGIN leaves its transaction empty. `is_empty` is true if the open transaction
+    /// has had only BEGINs.
+    #[inline]
+    fn note_opening(&mut self, conn: &Connection, is_empty: bool) {
+        if self.begins() {
+            let follows_nothing = is_empty || conn.status == TransactionStatus::Idle;
+            self.opening = if self.only_begins() && follows_nothing {
+                Opening::EmptyTransaction
+            } else {
+                Opening::Begin
+            };
+        }
+    }
+
     fn only_begins(&self) -> bool {
         self.begins() && matches!(self.class, StatementClass::Transaction(_))
     }

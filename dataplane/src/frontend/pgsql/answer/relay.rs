@@ -47,6 +47,29 @@ pub(crate) enum Relayed<'a> {
     Trouble(Trouble, ServerMessage<'a>),
 }
 
+/// The result of one server message that has caused no [`Trouble`].
+pub(crate) struct HandledMessage {
+    /// The bytes that the client gets in place of the message; `None` passes it unchanged.
+    pub(crate) replacement: Option<Vec<u8>>,
+    pub(crate) ends_request: bool,
+}
+
+impl HandledMessage {
+    /// A message that the client does not get, and that ends no request.
+    #[inline]
+    fn hidden() -> Self {
+        Self::within_request(Some(Vec::new()))
+    }
+
+    #[inline]
+    fn within_request(replacement: Option<Vec<u8>>) -> Self {
+        Self {
+            replacement,
+            ends_request: false,
+        }
+    }
+}
+
 /// What follows once a read is forwarded.
 pub(crate) enum Forwarded {
     Done,
@@ -214,84 +237,66 @@ impl Answering<'_> {
             if is_mirrored {
                 tally_for_mirror(&mut server.conn, Some(message.tag), message.body);
             }
-            let mut is_answered = false;
-            match self.on_server_message(message.tag, message.body, message.raw, &mut is_answered) {
-                Ok(replacement) => {
-                    relay.apply(chunk, message.raw.len(), replacement, Some(self.server))
-                }
+            let handled = match self.on_server_message(message.tag, message.body, message.raw) {
+                Ok(handled) => handled,
                 Err(trouble) => return Relayed::Trouble(trouble, message),
-            }
-            if is_answered {
+            };
+            relay.apply(
+                chunk,
+                message.raw.len(),
+                handled.replacement,
+                Some(self.server),
+            );
+            if handled.ends_request {
                 return Relayed::Request;
             }
         }
         Relayed::All
     }
 
-    /// Handles one message, of which `raw` has arrived. Sets `is_answered` if it ends a request.
+    /// Handles one message, of which `raw` has arrived.
     fn on_server_message(
         &mut self,
         message: u8,
         body: &[u8],
         raw: &[u8],
-        is_answered: &mut bool,
-    ) -> Replacement {
+    ) -> Result<HandledMessage, Trouble> {
         let server = &mut *self.server;
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
-            return Ok(if matches!(server.exchange, Exchange::Killed) {
+            let replacement = if matches!(server.exchange, Exchange::Killed) {
                 confirm_kill(&mut server.exchange, &server.conn, raw)
             } else {
                 None
-            });
+            };
+            return Ok(HandledMessage::within_request(replacement));
         }
-        if server.answer.is_of_write() && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
-            check_success(server)?;
-        }
-        let ends_write = server.answer.is_of_write() && message == tag::READY;
-        if (ends_write || server.answer.is_confirming())
-            && confirm_commit(server, self.core, message, body)?
-        {
-            return Ok(Some(Vec::new()));
+        let is_held_back = guard_commit(server, self.core, message, body)?;
+        if is_held_back {
+            return Ok(HandledMessage::hidden());
         }
         if server.conn.due.is_attempt_next()
             && !matches!(message, tag::PARAMETER_STATUS | tag::NOTIFICATION)
         {
-            return self.on_attempt_message(message, body, raw);
+            return self
+                .on_attempt_message(message, body, raw)
+                .map(HandledMessage::within_request);
         }
         match message {
-            tag::NOTICE if ends_ack_wait(body) => {
-                return Err(unknown_commit(server, UNACKNOWLEDGED));
-            }
-            tag::NOTICE if server.conn.due.is_own_next() => {
-                return on_warning(body).map(|_| Some(Vec::new()));
-            }
-            tag::NOTICE
-                if server.warnings.is_unwanted(
-                    &server.conn,
-                    &server.request,
-                    &server.transaction.settings,
-                    body,
-                ) =>
-            {
-                return Ok(Some(Vec::new()));
-            }
-            tag::NOTICE if server.may_retry(Failure::Lost) => return on_warning(body),
-            tag::NOTICE => {
-                return Ok(
-                    hold_kill(&mut server.exchange, &server.conn, body, raw).map(|()| Vec::new())
-                );
-            }
+            tag::NOTICE => return on_notice(server, body, raw).map(HandledMessage::within_request),
             tag::NOTIFICATION => {
                 self.deadline.end_idleness();
-                return Ok(server.listener.with_sender(
+                let replacement = server.listener.with_sender(
                     &server.conn,
                     &self.core.ctx.shared().notifiers,
                     self.entry.id(),
                     raw,
-                ));
+                );
+                return Ok(HandledMessage::within_request(replacement));
             }
             tag::PARAMETER_STATUS => {
-                return server.on_parameter(self.state, self.identity, body);
+                return server
+                    .on_parameter(self.state, self.identity, body)
+                    .map(HandledMessage::within_request);
             }
             tag::ERROR => return Err(Trouble::Error),
             tag::COMMAND_COMPLETE => self.on_complete(body),
@@ -316,7 +321,7 @@ impl Answering<'_> {
             tag::CLOSE_COMPLETE
                 if (server.conn.due.head()).is_some_and(|head| head.expects == Expects::Query) =>
             {
-                return Ok(Some(Vec::new()));
+                return Ok(HandledMessage::hidden());
             }
             tag::COPY_IN => {
                 server.exchange = Exchange::Copying {
@@ -326,27 +331,26 @@ impl Answering<'_> {
             tag::READY => self.on_ready(TransactionStatus::decode(body)?),
             _ => {}
         }
-        Ok(self.complete(message, is_answered)?)
+        Ok(self.complete(message)?)
     }
 
-    /// Takes `message` for the response that is due first. Sets `is_answered` if it ends a request.
+    /// Takes `message` for the response that is due first.
     #[inline]
-    pub(crate) fn complete(
-        &mut self,
-        message: u8,
-        is_answered: &mut bool,
-    ) -> Replacement<Unexpected> {
+    pub(crate) fn complete(&mut self, message: u8) -> Result<HandledMessage, Unexpected> {
         let conn = &mut self.server.conn;
         let is_hidden = conn.due.is_own_next();
+        let mut ends_request = false;
         if let Some(done) = conn.due.take(message)? {
-            let ends_request = message == tag::READY && done.expects != Expects::OwnCommands;
+            ends_request = message == tag::READY && done.expects != Expects::OwnCommands;
             if ends_request && conn.status == TransactionStatus::Idle {
                 conn.traffic().transactions.add(1);
             }
             self.on_success(done);
-            *is_answered = ends_request;
         }
-        Ok(is_hidden.then(Vec::new))
+        Ok(HandledMessage {
+            replacement: is_hidden.then(Vec::new),
+            ends_request,
+        })
     }
 
     /// Follows the `status` of a ReadyForQuery, and times the transaction.
@@ -377,6 +381,45 @@ impl Answering<'_> {
             self.entry.begin_transaction(self.core.ctx.ticker());
         }
     }
+}
+
+/// Checks a write's success before the client learns of it. Returns whether the confirmation of the
+/// commit has taken `message`, so that the client must not get it now.
+#[inline]
+fn guard_commit(
+    server: &mut AttachedServer,
+    core: &PgsqlCore,
+    message: u8,
+    body: &[u8],
+) -> Result<bool, Trouble> {
+    if server.answer.is_of_write() && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
+        check_success(server)?;
+    }
+    let ends_write = server.answer.is_of_write() && message == tag::READY;
+    let needs_confirmation = ends_write || server.answer.is_confirming();
+    Ok(needs_confirmation && confirm_commit(server, core, message, body)?)
+}
+
+/// Handles a NoticeResponse, of which `raw` has arrived.
+#[inline]
+fn on_notice(server: &mut AttachedServer, body: &[u8], raw: &[u8]) -> Replacement {
+    if ends_ack_wait(body) {
+        return Err(unknown_commit(server, UNACKNOWLEDGED));
+    }
+    if server.conn.due.is_own_next() {
+        return on_warning(body).map(|_| Some(Vec::new()));
+    }
+    let settings = &server.transaction.settings;
+    if server
+        .warnings
+        .is_unwanted(&server.conn, &server.request, settings, body)
+    {
+        return Ok(Some(Vec::new()));
+    }
+    if server.may_retry(Failure::Lost) {
+        return on_warning(body);
+    }
+    Ok(hold_kill(&mut server.exchange, &server.conn, body, raw).map(|()| Vec::new()))
 }
 
 /// Treats a shutdown warning as the loss of the connection. A server that crashes or is stopped in

@@ -39,30 +39,36 @@ impl PgsqlSession {
         trouble: Trouble,
         message: ServerMessage<'_>,
     ) -> Replacement<Box<dyn Error>> {
-        let is_stale = match trouble {
-            Trouble::Lost(cause) => return Err(cause),
-            Trouble::Error => return self.on_error(message.body, message.raw),
+        match trouble {
+            Trouble::Lost(cause) => Err(cause),
+            Trouble::Error => self.on_error(message.body, message.raw),
             Trouble::ErrorInstead(error) => {
                 let replaced = self.on_error(&error[HEADER_LENGTH..], &error)?;
-                return Ok(replaced.or(Some(error)));
+                Ok(replaced.or(Some(error)))
             }
             Trouble::SequenceRows => {
                 if self.on_refusal(Refusal::Statement) {
                     return Err(RunOnWriter.into());
                 }
-                self.answering()
+                let is_stale = self
+                    .answering()
                     .on_description(message.tag, message.body)
-                    .is_err()
+                    .is_err();
+                self.finish_description(message.tag, is_stale)
             }
-            Trouble::StalePlan => true,
-        };
+            Trouble::StalePlan => self.finish_description(message.tag, true),
+        }
+    }
+
+    /// Takes a description for the response that is due. The request fails if the description
+    /// `is_stale`: it has other rows than the client knows of its statement.
+    fn finish_description(&mut self, tag: u8, is_stale: bool) -> Replacement<Box<dyn Error>> {
         if is_stale {
             self.fail(&ErrorFields::error(NodeError::StalePlan));
         }
-        let mut is_answered = false;
-        let replacement = self.answering().complete(message.tag, &mut is_answered)?;
-        debug_assert!(!is_answered, "a description ends no request");
-        Ok(replacement)
+        let handled = self.answering().complete(tag)?;
+        debug_assert!(!handled.ends_request, "a description ends no request");
+        Ok(handled.replacement)
     }
 
     /// Handles an ErrorResponse, of which `raw` has arrived.

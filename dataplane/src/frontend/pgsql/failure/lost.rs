@@ -106,35 +106,46 @@ impl PgsqlSession {
             &self.core.variables(),
         );
         let outcome = loss.outcome();
-        if outcome == LossOutcome::RunAgain {
-            match &mut self.phase {
-                Phase::Waiting(unsent) if may_resend => unsent
-                    .attempts
-                    .retry_elsewhere(server.conn.avoid_lost(), is_attempt),
-                _ => self.run_again(*server, &cause),
+        if outcome != LossOutcome::RunAgain {
+            self.undo_transaction(&mut server, loss.stake);
+            if self.core.variables().log_unhealthy_connections {
+                tracing::info!(session.id = self.entry.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
             }
-            return Ok(());
-        }
-        if let Some(before) = server.transaction.settings.take_before() {
-            self.state.settings = before;
-        }
-        self.state.portals.clear();
-        if loss.stake == Stake::NewTransaction {
-            self.transaction.take_begin();
-        }
-        if self.core.variables().log_unhealthy_connections {
-            tracing::info!(session.id = self.entry.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
         }
         match outcome {
+            LossOutcome::RunAgain => {
+                match &mut self.phase {
+                    Phase::Waiting(unsent) if may_resend => unsent
+                        .attempts
+                        .retry_elsewhere(server.conn.avoid_lost(), is_attempt),
+                    _ => self.run_again(*server, &cause),
+                }
+                Ok(())
+            }
+            LossOutcome::Fail => {
+                let fields = self.trace_loss(&server, loss.stake, cause);
+                self.tell_loss(&server, &fields);
+                Ok(())
+            }
+            LossOutcome::RolledBack => {
+                let fields = self.trace_loss(&server, loss.stake, cause);
+                self.transaction.lose(&fields, unfinished.is_some());
+                self.tell_loss(&server, &fields);
+                Ok(())
+            }
+            LossOutcome::Unknown => Err(outcome_unknown(cause)),
+            LossOutcome::End(EndCause::ContextLost) => {
+                let fields = self.trace_loss(&server, loss.stake, cause);
+                Err(failed_context(&fields))
+            }
             LossOutcome::End(EndCause::WithinMessage) => {
                 let text = "Lost connection to PostgreSQL server within a row";
                 count_error(
                     self.log(),
                     &ErrorFields::fatal(NodeError::ConnectionLost.with(text)),
                 );
-                return Err(End::Quiet);
+                Err(End::Quiet)
             }
-            LossOutcome::Unknown => return Err(outcome_unknown(cause)),
             LossOutcome::End(EndCause::StateLost) => {
                 let text = format!(
                     "connection to server lost together with connection state ({})",
@@ -145,25 +156,38 @@ impl PgsqlSession {
                 if unfinished.is_some() {
                     count_error(self.log(), &fields);
                 }
-                return Err(End::Fatal(fields.detail(cause)));
+                Err(End::Fatal(fields.detail(cause)))
             }
-            _ => {}
         }
-        let fields = loss_error(&server, loss.stake).detail(cause);
-        if unfinished.is_some() {
+    }
+
+    /// Takes back what the lost connection's transaction has done to the session.
+    fn undo_transaction(&mut self, server: &mut AttachedServer, stake: Stake) {
+        if let Some(before) = server.transaction.settings.take_before() {
+            self.state.settings = before;
+        }
+        self.state.portals.clear();
+        if stake == Stake::NewTransaction {
+            self.transaction.take_begin();
+        }
+    }
+
+    /// Returns the client's error for the loss, and adds it to the trace of a request in flight.
+    fn trace_loss(&self, server: &AttachedServer, stake: Stake, cause: String) -> ErrorFields {
+        let fields = loss_error(server, stake).detail(cause);
+        if server.conn.due.unfinished().is_some() {
             self.entry.log.with(|trace| trace.lose(&(&fields).into()));
         }
-        if outcome == LossOutcome::End(EndCause::ContextLost) {
-            return Err(failed_context(&fields));
-        }
-        if outcome == LossOutcome::RolledBack {
-            self.transaction.lose(&fields, unfinished.is_some());
-        }
-        match unfinished {
-            Some(_) if only_rolls_back(&server) => self.planning(&self.config()).answer_rollback(),
+        fields
+    }
+
+    /// Answers the request that the loss has interrupted, if there is one. The session goes on.
+    fn tell_loss(&mut self, server: &AttachedServer, fields: &ErrorFields) {
+        match server.conn.due.unfinished() {
+            Some(_) if only_rolls_back(server) => self.planning(&self.config()).answer_rollback(),
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
-                count_error(self.log(), &fields);
+                count_error(self.log(), fields);
                 self.client.encode(&self.core.ctx, |out| fields.encode(out));
                 if is_open {
                     self.phase = Phase::SkipToSync;
@@ -177,12 +201,11 @@ impl PgsqlSession {
                 && !server.is_kept()
                 && !server.is_replaceable() =>
             {
-                self.fail(&fields)
+                self.fail(fields)
             }
             // A waiting request is routed anew.
             None => drop(self.phase.take_waiting()),
         }
-        Ok(())
     }
 
     /// Closes the connection, and starts the request in flight again on another.

@@ -1,8 +1,10 @@
 //! Cancels a session's running statement, for its client or at a time limit.
 //!
 //! A client's CancelRequest comes on a socket of its own, and the login passes it on as
-//! `Signal::KillQuery`. So does a call of `pg_cancel_backend` with a session's id. A request that
-//! is not sent yet has no statement to cancel, and fails instead.
+//! `Signal::KillQuery`. So does a call of `pg_cancel_backend` with a session's id.
+//!
+//! `on_signal` in `run/events.rs` decides what a cancel means for the request. A request that is
+//! not sent yet has no statement to cancel, and fails instead.
 
 use std::rc::Rc;
 use std::time::Duration;

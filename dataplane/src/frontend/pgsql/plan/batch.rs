@@ -12,19 +12,18 @@ use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
-use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
+use quorumsql_wire::pgsql::frontend::{Bind, FrontendMessage, Target};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
 use super::local::LocalBatch;
 use super::names::LeadingNames;
 use super::sender::{Planner, SentAs};
-use super::{Planning, run_or_error};
+use super::{PlanStop, Planning, run_or_error};
 use crate::frontend::pgsql::SMALL_MESSAGE;
 use crate::frontend::pgsql::input::messages::{
     LONGEST, MessageStep, decode, drop_message, executions, or_refuse,
 };
-use crate::frontend::pgsql::phase::Stop;
 use crate::frontend::pgsql::request::{Binds, Opening, Request, Writes};
 use crate::session::parts::{Admission, retry_after};
 
@@ -80,7 +79,7 @@ impl Planning<'_> {
     }
 
     /// Reads ahead through the batch and plans it.
-    pub(super) fn plan_batch(&mut self, input: &[u8]) -> ControlFlow<Stop, Request> {
+    pub(super) fn plan_batch(&mut self, input: &[u8]) -> ControlFlow<PlanStop, Request> {
         let config = self.config;
         let BatchFacts {
             mut request,
@@ -90,7 +89,7 @@ impl Planning<'_> {
             has_execute,
             portal,
             mut leading,
-        } = self.planner().look_ahead(input).map_break(Stop::Over)?;
+        } = self.planner().look_ahead(input).map_break(PlanStop::Over)?;
         // The batch names only portals or unknown statements. The server reports any error itself.
         let Some(first) = first else {
             let mut request = Request {
@@ -123,16 +122,16 @@ impl Planning<'_> {
             && others.is_empty()
         {
             let notice = ErrorFields::notice(&**text);
-            return Break(Stop::Local(LocalBatch::of_rule(first, notice)));
+            return Break(PlanStop::Local(LocalBatch::of_rule(first, notice)));
         }
-        let mut run = or_refuse(run_or_error(action, &first.scanned)).map_break(Stop::Over)?;
+        let mut run = or_refuse(run_or_error(action, &first.scanned)).map_break(PlanStop::Over)?;
         if self.planner().wants_deferred(request.class)
             && runs
             && let Some(begin) = self
                 .planner()
                 .defer_begin((&first.sql, &first.scanned), &mut run)
         {
-            return Break(Stop::Local(LocalBatch::of_begin(first, begin)));
+            return Break(PlanStop::Local(LocalBatch::of_begin(first, begin)));
         }
         request.follow(&mut run, &first.scanned, &config.pgsql.variables);
         if !runs {
@@ -216,6 +215,20 @@ impl BatchFacts {
         self.leading.add_unknown();
     }
 
+    /// Adds the statement of the Parse that begins `input`, with the plain [`executions`] that begin
+    /// there. Returns the size of those in bytes, or 0 if there are none.
+    #[inline]
+    fn add_parse(&mut self, text: &Rc<StatementText>, input: &[u8]) -> usize {
+        self.add(text);
+        let mut size = 0;
+        for execution in executions(text, input) {
+            size += execution.size;
+            self.has_execute = true;
+            self.leading.add(&text.scanned, None);
+        }
+        size
+    }
+
     fn add(&mut self, text: &Rc<StatementText>) {
         // A statement that is parsed and bound in one batch counts once.
         if self
@@ -243,14 +256,12 @@ impl Planner<'_> {
         let mut has_bound = false;
         while let Ok(header) = Header::decode(&input[at..], LONGEST) {
             let tag = header.map_or(0, |header| header.tag);
-            let named = match header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {
-                decode(header, &input[at..])
-            }) {
-                // The look-ahead restarts whenever more input arrives, so only a leading Parse may
-                // be long.
-                Break(MessageStep::More(needed))
-                    if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE =>
-                {
+            let message = match header {
+                Some(header) => decode(header, &input[at..]),
+                None => Break(MessageStep::More(HEADER_LENGTH)),
+            };
+            match message {
+                Break(MessageStep::More(needed)) if may_wait_for(tag, at, needed) => {
                     return Break(MessageStep::More(at + needed));
                 }
                 Continue(FrontendMessage::Sync) => return Continue(facts.complete(has_bound)),
@@ -260,50 +271,28 @@ impl Planner<'_> {
                 }
                 Continue(FrontendMessage::Parse(parse)) => {
                     let text = self.text(parse.sql, parse.parameter_types);
-                    facts.add(&text);
-                    let start = at;
-                    for execution in executions(&text, &input[start..]) {
-                        at += execution.size;
-                        has_bound = true;
-                        facts.has_execute = true;
-                        facts.leading.add(&text.scanned, None);
-                    }
+                    let executed = facts.add_parse(&text, &input[at..]);
                     parsed.push((parse.name, text));
-                    if at > start {
+                    if executed > 0 {
+                        has_bound = true;
+                        at += executed;
                         continue;
                     }
-                    None
                 }
                 Continue(FrontendMessage::Bind(bind)) => {
                     has_bound = true;
-                    Some((bind.statement, Some(bind)))
+                    self.add_named(&mut facts, &parsed, bind.statement, Some(&bind));
                 }
-                Continue(FrontendMessage::Describe(Target::Statement, name)) => Some((name, None)),
+                Continue(FrontendMessage::Describe(Target::Statement, name)) => {
+                    self.add_named(&mut facts, &parsed, name, None);
+                }
                 Continue(FrontendMessage::Execute { portal, .. }) => {
                     facts.has_execute = true;
                     facts.portal =
                         (self.state.portals.iter()).position(|known| *known.name == *portal);
-                    None
                 }
-                Continue(FrontendMessage::Describe(..) | FrontendMessage::Close(..)) => None,
+                Continue(FrontendMessage::Describe(..) | FrontendMessage::Close(..)) => {}
                 _ => break,
-            };
-            if let Some((name, bind)) = named {
-                let in_batch = parsed
-                    .iter()
-                    .rfind(|(known, _)| *known == name)
-                    .map(|(_, text)| text);
-                // An unknown name is either a statement that only the server knows, which may do
-                // anything, or an error.
-                match in_batch.or_else(|| Some(&self.state.statement(self.server, name)?.text)) {
-                    Some(text) => {
-                        facts.add(text);
-                        if let Some(bind) = &bind {
-                            facts.leading.add(&text.scanned, Some(bind));
-                        }
-                    }
-                    None => facts.add_unknown(),
-                }
             }
             at += header.map_or(0, Header::size);
             if at > input.len() {
@@ -313,4 +302,39 @@ impl Planner<'_> {
         facts.add_unknown();
         Continue(facts)
     }
+
+    /// Adds the statement that a Bind or Describe names. `parsed` has the batch's own statements so
+    /// far, which hide the session's.
+    #[inline]
+    fn add_named(
+        &self,
+        facts: &mut BatchFacts,
+        parsed: &[(&[u8], Rc<StatementText>)],
+        name: &[u8],
+        bind: Option<&Bind<'_>>,
+    ) {
+        let in_batch = parsed
+            .iter()
+            .rfind(|(known, _)| *known == name)
+            .map(|(_, text)| text);
+        // An unknown name is either a statement that only the server knows, which may do anything,
+        // or an error.
+        match in_batch.or_else(|| Some(&self.state.statement(self.server, name)?.text)) {
+            Some(text) => {
+                facts.add(text);
+                if bind.is_some() {
+                    facts.leading.add(&text.scanned, bind);
+                }
+            }
+            None => facts.add_unknown(),
+        }
+    }
+}
+
+/// Whether the look-ahead waits until the message at offset `at` has `needed` bytes. The look-ahead
+/// restarts whenever more input arrives, so only a leading Parse may be long.
+#[inline]
+fn may_wait_for(tag: u8, at: usize, needed: usize) -> bool {
+    let is_leading_parse = at == 0 && tag == b'P';
+    is_leading_parse || at + needed <= 2 * SMALL_MESSAGE
 }

@@ -14,14 +14,13 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::sql::{Effects, SessionChange};
 
-use super::Planning;
 use super::begin::tag_of;
 use super::cache::Unnamed;
 use super::sender::Planner;
+use super::{PlanStop, Planning};
 use crate::frontend::pgsql::input::Passing;
 use crate::frontend::pgsql::input::messages::{MessageStep, drop_message, refuse};
 use crate::frontend::pgsql::observe::log::{count, start_timer};
-use crate::frontend::pgsql::phase::Stop;
 use crate::frontend::pgsql::request::Request;
 use crate::frontend::pgsql::state::SessionState;
 use crate::session::parts::DeferredBegin;
@@ -248,7 +247,7 @@ impl Planning<'_> {
         notice: Option<&ErrorFields>,
         tag: &str,
         header: Header,
-    ) -> Stop {
+    ) -> PlanStop {
         self.state.statements.remove(&b""[..]);
         if let Some(notice) = notice {
             self.client.write(&self.core.ctx, &notice.to_bytes());
@@ -262,7 +261,7 @@ impl Planning<'_> {
         }
         self.client
             .write_ready(&self.core.ctx, self.transaction.status(self.server));
-        Stop::Over(drop_message(header))
+        PlanStop::Over(drop_message(header))
     }
 }
 

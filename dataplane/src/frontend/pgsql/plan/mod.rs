@@ -30,12 +30,12 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
-use self::local::{LocalAnswer, reserved_name_error};
+use self::local::{LocalAnswer, LocalBatch, reserved_name_error};
 use self::sender::Planner;
 use super::attached::AttachedServer;
 use super::client::ClientSide;
+use super::input::messages::MessageStep;
 use super::login::identity::PgsqlIdentity;
-use super::phase::Stop;
 use super::request::{Request, Source};
 use super::session::PgsqlCore;
 use super::state::SessionState;
@@ -53,6 +53,14 @@ pub(crate) struct Planning<'a> {
     pub(crate) entry: &'a SessionGuard,
     pub(crate) identity: &'a PgsqlIdentity,
     pub(crate) server: Option<&'a AttachedServer>,
+}
+
+/// Why planning yields no request for a server.
+pub(crate) enum PlanStop {
+    /// The message is answered or refused, or more input must arrive first.
+    Over(MessageStep),
+    /// The proxy answers the message's batch itself.
+    Local(Box<LocalBatch>),
 }
 
 impl Planning<'_> {
@@ -76,7 +84,7 @@ impl Planning<'_> {
         &mut self,
         header: Header,
         source: Source<'_>,
-    ) -> ControlFlow<Stop, Request> {
+    ) -> ControlFlow<PlanStop, Request> {
         let upcoming = &mut self.core.account.login.upcoming;
         if !upcoming.is_empty() {
             std::mem::take(upcoming);

@@ -14,15 +14,18 @@ use quorumsql_wire::sql::{FIRST_USER_OID, StatementFacts};
 use super::begin::{plain_end, tag_of};
 use super::local::{LocalAnswer, empty_tag, reserved_name_error};
 use super::sender::SentAs;
-use super::{Planning, run_or_error};
+use super::{PlanStop, Planning, run_or_error};
 use crate::frontend::pgsql::attached::is_in_batch;
-use crate::frontend::pgsql::input::messages::or_refuse;
-use crate::frontend::pgsql::phase::Stop;
+use crate::frontend::pgsql::input::messages::{or_refuse, refuse};
 use crate::frontend::pgsql::request::{Executed, Opening, Request, Writes};
 use crate::session::parts::retry_after;
 
 impl Planning<'_> {
-    pub(super) fn plan_query(&mut self, sql: &[u8], header: Header) -> ControlFlow<Stop, Request> {
+    pub(super) fn plan_query(
+        &mut self,
+        sql: &[u8],
+        header: Header,
+    ) -> ControlFlow<PlanStop, Request> {
         let config = self.config;
         self.state.flags.begin_request();
         let Plan {
@@ -37,7 +40,7 @@ impl Planning<'_> {
         self.state.flags.set_next(next_flag);
         let mut run = match action {
             Action::Local(LocalAnswer::ReservedName) => {
-                return Break(Stop::refuse(reserved_name_error()));
+                return Break(PlanStop::Over(refuse(reserved_name_error())));
             }
             Action::Local(LocalAnswer::Result(result)) => {
                 let tag = self.state.apply_local(result, &facts);
@@ -54,7 +57,7 @@ impl Planning<'_> {
                 if run.is_err() && is_counted {
                     self.count_answered(&facts);
                 }
-                or_refuse(run).map_break(Stop::Over)?
+                or_refuse(run).map_break(PlanStop::Over)?
             }
         };
         if self.transaction.is_deferred()
@@ -111,14 +114,14 @@ impl Planning<'_> {
 
     /// Plans a FunctionCall. It has no text for the rules, so only the firewall checks it.
     #[cold]
-    pub(super) fn plan_function_call(&self, number: u32) -> ControlFlow<Stop, Request> {
+    pub(super) fn plan_function_call(&self, number: u32) -> ControlFlow<PlanStop, Request> {
         let config = self.config;
         let name = format!("FunctionCall {number}");
         let allowed = self
             .core
             .pass_firewall(config, name.as_bytes())
             .map_err(|why| ErrorFields::error(NodeError::Forbidden.with(why.to_string())));
-        or_refuse(allowed).map_break(Stop::Over)?;
+        or_refuse(allowed).map_break(PlanStop::Over)?;
         let mut request = self.core.unknown_request(config);
         // A user's function may use any table.
         if number >= FIRST_USER_OID {

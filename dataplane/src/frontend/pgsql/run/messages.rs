@@ -36,9 +36,7 @@ impl PgsqlSession {
         if (self.server.as_deref()).is_some_and(|server| server.delivery.is_some()) {
             return Ok(Next::Dialogue);
         }
-        if let Some(server) = self.server.as_deref()
-            && (server.exchange.is_killing() || server.awaits_cancel())
-        {
+        if self.must_wait_first() {
             // The client need not wait for the cancel request's end to read its error.
             self.flush();
             return Ok(Next::Dialogue);
@@ -59,18 +57,36 @@ impl PgsqlSession {
                 &self.phase,
             );
         }
-        if may_enqueue {
-            let (mut acquiring, _, phase) = self.split_for_acquire();
-            if let Err(broken) = acquiring.enter_pipeline(phase) {
-                self.lose_loan(broken)?;
-                return self.advance();
-            }
-            let is_own = |server: &AttachedServer| server.conn.tenure() == Tenure::Own;
-            debug_assert!(
-                self.server.as_deref().is_none_or(is_own),
-                "a loan lasts one poll"
-            );
+        if may_enqueue && let Err(broken) = self.finish_pipelining() {
+            self.lose_loan(broken)?;
+            return self.advance();
         }
+        self.next_after(&step)
+    }
+
+    /// Whether a kill or a cancel request must end before the client's next message is handled.
+    #[inline]
+    fn must_wait_first(&self) -> bool {
+        (self.server.as_deref())
+            .is_some_and(|server| server.exchange.is_killing() || server.awaits_cancel())
+    }
+
+    /// Lets the request just sent enter its connection's pipeline, which ends any loan.
+    #[inline]
+    fn finish_pipelining(&mut self) -> Result<(), BrokenLoan> {
+        let (mut acquiring, _, phase) = self.split_for_acquire();
+        acquiring.enter_pipeline(phase)?;
+        let is_own = |server: &AttachedServer| server.conn.tenure() == Tenure::Own;
+        debug_assert!(
+            self.server.as_deref().is_none_or(is_own),
+            "a loan lasts one poll"
+        );
+        Ok(())
+    }
+
+    /// Prepares the session's next wait, after its messages have stopped at `step`.
+    #[inline]
+    fn next_after(&mut self, step: &MessageStep) -> Result<Next, End> {
         let is_quiet =
             |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
         match step {
@@ -82,7 +98,7 @@ impl PgsqlSession {
             {
                 return Err(End::Quiet);
             }
-            step => self.client.input.await_step(&step),
+            step => self.client.input.await_step(step),
         }
         self.arm_timer();
         let is_held = self
@@ -280,10 +296,11 @@ impl PgsqlSession {
     #[cold]
     fn on_local_message(&mut self, config: &Snapshot, header: Header, input: &[u8]) -> Handled {
         let message = decode(header, input)?;
-        let Phase::Local(mut batch) = std::mem::take(&mut self.phase) else {
+        let Some(mut batch) = self.phase.take_local() else {
             return Break(MessageStep::Hold);
         };
         if batch.is_ended_by(&message, header, &self.planner(config)) {
+            self.phase = Phase::Serving;
             return self.on_message(header, input);
         }
         let step = self

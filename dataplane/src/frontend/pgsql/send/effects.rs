@@ -91,9 +91,10 @@ impl AttachedServer {
         }
     }
 
-    /// The effects that a text will have on its session if it succeeds. `bound` has the text's
-    /// changes with the bound values, and `multiplex` comes from its rules.
-    pub(crate) fn text_effects(
+    /// Records what a text may do from the moment that it is sent, and returns the effects to apply
+    /// if it succeeds. `bound` has the text's changes with the bound values, and `multiplex` comes
+    /// from its rules.
+    pub(crate) fn note_sent_text(
         &mut self,
         core: &mut PgsqlCore,
         identity: &PgsqlIdentity,
@@ -108,19 +109,8 @@ impl AttachedServer {
         } else {
             judge_text(self, core, config, text)
         };
-        let keeps_locks = self.transaction.has_locks && !text.ends;
-        let code_locks = judgement.writes && !text.calls_only_vectors;
-        self.transaction.has_locks = keeps_locks || text.leaves_locks || code_locks;
-        // No name tells whether code that drops a table drops the temporary one.
-        let may_drop = judgement.writes || text.class == StatementClass::Other;
-        self.check
-            .doubt_pins_if(may_drop && self.pins.has(Pin::Temporary));
-        // A function's `SET search_path = …, pg_temp` makes no temporary object.
-        self.check.doubt_pins_if(
-            text.effects.contains(Effects::TEMP_TABLE)
-                && (text.definition.as_ref())
-                    .is_some_and(|ddl| ddl.may_have_effects || !ddl.routines.is_empty()),
-        );
+        self.note_locks(text, &judgement);
+        self.note_doubts(text, &judgement);
         self.conn.mark_if(judgement.needs_reset, &core.owner);
         if !judgement.suspects.is_empty() {
             self.suspect(core, &judgement.suspects, Some(text));
@@ -151,6 +141,56 @@ impl AttachedServer {
         self.transaction.settings.note_sent(changes);
         // Noted before the answer, because a change that fails or is rolled back counts too.
         self.conn.state.has_other_literals |= changes.iter().any(changes_literals);
+        self.note_names(core, identity, changes, &judgement);
+        let pins = self.pins_of(text, changes, &judgement, is_declared_stateless);
+        self.conn.tainted |= pins.has(Pin::BackendId);
+        if pins.is_empty()
+            && text.changes.is_empty()
+            && !text.effects.intersects(Effects::KILLS | Effects::CANCELS)
+        {
+            return OnSuccess::Nothing;
+        }
+        OnSuccess::Run(Box::new(TextEffects {
+            text: Rc::clone(text),
+            bound,
+            pins,
+            completed: 0,
+        }))
+    }
+
+    /// Notes whether the transaction may hold locks after `text`.
+    #[inline]
+    fn note_locks(&mut self, text: &KnownStatement, judgement: &CodeEffects) {
+        let keeps_locks = self.transaction.has_locks && !text.ends;
+        let code_locks = judgement.writes && !text.calls_only_vectors;
+        self.transaction.has_locks = keeps_locks || text.leaves_locks || code_locks;
+    }
+
+    /// Marks the session's pins as unverified if `text` may drop a temporary object, or may only
+    /// seem to make one.
+    #[inline]
+    fn note_doubts(&mut self, text: &KnownStatement, judgement: &CodeEffects) {
+        // No name tells whether code that drops a table drops the temporary one.
+        let may_drop = judgement.writes || text.class == StatementClass::Other;
+        self.check
+            .doubt_pins_if(may_drop && self.pins.has(Pin::Temporary));
+        // A function's `SET search_path = …, pg_temp` makes no temporary object.
+        self.check.doubt_pins_if(
+            text.effects.contains(Effects::TEMP_TABLE)
+                && (text.definition.as_ref())
+                    .is_some_and(|ddl| ddl.may_have_effects || !ddl.routines.is_empty()),
+        );
+    }
+
+    /// Records the custom setting names that a text may leave on the connection.
+    #[inline]
+    fn note_names(
+        &mut self,
+        core: &mut PgsqlCore,
+        identity: &PgsqlIdentity,
+        changes: &[SessionChange],
+        judgement: &CodeEffects,
+    ) {
         let account = &mut core.account;
         let seen = &mut self.conn.state.names;
         let known = seen.len();
@@ -164,6 +204,17 @@ impl AttachedServer {
             let counts = &core.ctx.shared().named_connections;
             counts.note(&core.origin.user, seen, known == 0);
         }
+    }
+
+    /// The pins that the session gets if `text` succeeds.
+    #[inline]
+    fn pins_of(
+        &self,
+        text: &KnownStatement,
+        changes: &[SessionChange],
+        judgement: &CodeEffects,
+        is_declared_stateless: bool,
+    ) -> PinSet {
         let mut pins = if is_declared_stateless {
             PinSet::default()
         } else {
@@ -173,23 +224,11 @@ impl AttachedServer {
         if self.conn.is_reserved() {
             pins.remove(Pin::BackendId);
         }
-        self.conn.tainted |= pins.has(Pin::BackendId);
         let is_unfollowed = changes.contains(&SessionChange::Unfollowed);
         pins.add_if(Pin::Set, is_unfollowed && !is_declared_stateless);
         if let Some(pin) = judgement.pin().filter(|pin| !self.pins.has(*pin)) {
             pins.add(pin);
         }
-        if pins.is_empty()
-            && text.changes.is_empty()
-            && !text.effects.intersects(Effects::KILLS | Effects::CANCELS)
-        {
-            return OnSuccess::Nothing;
-        }
-        OnSuccess::Run(Box::new(TextEffects {
-            text: Rc::clone(text),
-            bound,
-            pins,
-            completed: 0,
-        }))
+        pins
     }
 }

@@ -392,7 +392,7 @@ impl Sending<'_> {
         let timeout = *timeout;
         let is_logged = log_execute(&server.conn, self.core, self.entry, logged.as_deref());
         separate_statements(server, config);
-        let on_success = server.text_effects(
+        let on_success = server.note_sent_text(
             self.core,
             self.identity,
             config,

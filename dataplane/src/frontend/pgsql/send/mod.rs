@@ -104,11 +104,9 @@ impl Sending<'_> {
         );
         close_old_statements(&mut server.conn, self.state, &request);
         self.state.sequences.begin_request(
-            &mut server.conn,
-            &mut server.pins,
+            server,
             config,
             (&self.identity.worker.writes, self.core.account.key.hash()),
-            &server.request,
             &mut request,
             self.transaction.is_deferred(),
         );

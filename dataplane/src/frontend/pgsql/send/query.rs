@@ -40,7 +40,7 @@ impl Sending<'_> {
         let mirrored = (server.request.mirror.is_some())
             .then(|| capture_query(server, core.scope(), &text, sent))
             .flatten();
-        let on_success = server.text_effects(core, identity, config, &text, None, multiplex);
+        let on_success = server.note_sent_text(core, identity, config, &text, None, multiplex);
         let timer = server
             .request
             .timer(config, &text, server.request.admission.class());
