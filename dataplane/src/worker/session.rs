@@ -273,6 +273,9 @@ impl SessionEntry {
     pub(crate) fn idle_time_left(&self, ticker: &Ticker, limit: Duration) -> Option<Duration> {
         // The tick in which the session became idle may have been nearly over.
         let ticks = ticker.now().saturating_sub(self.activity.borrow().0 + 1);
+        if ticks == 0 {
+            return Some(limit);
+        }
         let idle = TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX));
         (limit.is_zero() || idle < limit).then(|| limit.saturating_sub(idle))
     }

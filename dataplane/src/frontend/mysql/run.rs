@@ -312,8 +312,7 @@ impl MysqlSession {
             Err(obstacle) => return self.on_obstacle(server, request, obstacle),
         };
         let scanner = sent.scanner(&server, &request, client.capabilities);
-        let running = RunningRequest::new(server, request, scanner, sent.mark);
-        self.phase = pipelining::await_answer(core, running, loan);
+        self.phase = pipelining::await_answer(core, server, request, (scanner, sent.mark), loan);
         Next::Wait
     }
 

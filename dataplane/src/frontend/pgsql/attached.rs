@@ -225,6 +225,7 @@ impl AttachedServer {
     }
 
     /// Whether the connection must be given up now.
+    #[inline(always)]
     pub(crate) fn is_cut(&self) -> bool {
         must_leave(&self.conn, || {
             self.conn.status == TransactionStatus::Idle

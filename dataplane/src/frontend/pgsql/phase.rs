@@ -90,6 +90,7 @@ impl Phase {
     }
 
     /// Takes the waiting request out. Any other phase stays as it is.
+    #[inline]
     pub(crate) fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
         if let Self::Waiting(mut request) = std::mem::take(self) {

@@ -65,7 +65,12 @@ impl PgsqlSession {
             return Break(self.stop(config, request, stop));
         }
         self.correct_welcome();
-        self.sending().send(config, request);
+        let mut sending = self.sending();
+        if sending.has_open_batch() {
+            sending.send_in_batch(request);
+        } else {
+            sending.send(config, request);
+        }
         Continue(())
     }
 
@@ -314,7 +319,7 @@ impl PgsqlSession {
 
     /// Tells the client the parameters that its login has guessed, before a request begins on a
     /// connection with the session's settings.
-    #[inline]
+    #[inline(always)]
     fn correct_welcome(&mut self) {
         if self.identity.told.is_guessed()
             && let Some(server) = &self.server

@@ -161,24 +161,27 @@ pub(crate) fn judge_for_pipeline(
 
 /// The phase in which a request that has just been sent waits for its answer: in a pipeline if its
 /// connection is on `loan` from one, or if one is wanted.
-#[inline]
+// Inlined, because each call would copy the large request.
+#[inline(always)]
 pub(crate) fn await_answer(
     core: &MysqlCore,
-    mut running: RunningRequest,
+    mut server: PooledConnection<Mysql>,
+    mut request: Request,
+    (scanner, mark): (ResponseScanner, Mark),
     loan: Option<&OpenLoan>,
 ) -> Phase {
-    let server = &running.server;
     let is_pipelining = core.account.pool.is_pipelining();
     // The read may have waited for its connection since it was judged.
     let may_lead = |read: &PlainRead| {
         core.lookup.outdated_view(read.basis).is_none() && server.may_enqueue(read)
     };
     let is_wanted = |read: &mut _| loan.is_some() || is_pipelining && may_lead(read);
-    let Some(read) = running.request.read.take_if(is_wanted) else {
+    let Some(read) = request.read.take_if(is_wanted) else {
         assert!(loan.is_none(), "only a plain read follows others");
-        return Phase::Running(Box::new(running));
+        return Phase::Running(Box::new(RunningRequest::new(
+            server, request, scanner, mark,
+        )));
     };
-    let (mut server, request, scanner) = running.into_parts();
     server.state.due -= 1;
     let bytes = request.packet.raw().len();
     Phase::Queued(Box::new(QueuedRequest {

@@ -198,7 +198,7 @@ impl Sequences {
 
     /// Discards foreign values if `request` may see them, or if a later discard would come too late
     /// for its transaction. `is_empty` is true if the open transaction has had only BEGINs.
-    #[inline]
+    #[inline(always)]
     fn discard_if_needed(
         self,
         conn: &mut Connection,

@@ -114,8 +114,13 @@ impl Relay {
     }
 
     fn replace(&mut self, chunk: &[u8], size: usize, text: &[u8]) {
-        self.edited.extend_from_slice(&chunk[self.done..self.at]);
-        self.edited.extend_from_slice(text);
+        // Most replacements hide one message after another, and have nothing to copy.
+        if self.done < self.at {
+            self.edited.extend_from_slice(&chunk[self.done..self.at]);
+        }
+        if !text.is_empty() {
+            self.edited.extend_from_slice(text);
+        }
         self.done = self.at + size;
     }
 
@@ -335,7 +340,7 @@ impl Answering<'_> {
     }
 
     /// Takes `message` for the response that is due first.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn complete(&mut self, message: u8) -> Result<HandledMessage, Unexpected> {
         let conn = &mut self.server.conn;
         let is_hidden = conn.due.is_own_next();

@@ -347,7 +347,9 @@ pub(crate) fn rows_of(tag: &[u8]) -> RowCounts {
         .rsplit(|byte| !byte.is_ascii_digit())
         .next()
         .unwrap_or_default();
-    let count = String::from_utf8_lossy(digits).parse().unwrap_or(0);
+    let count = digits.iter().fold(0, |count: u64, digit| {
+        count.wrapping_mul(10).wrapping_add(u64::from(digit - b'0'))
+    });
     let returns = [&b"SELECT "[..], b"FETCH ", b"SHOW "]
         .iter()
         .any(|start| tag.starts_with(start));

@@ -37,7 +37,7 @@ impl Sending<'_> {
             verdict: first.verdict.for_begin(),
             ..Request::default()
         };
-        self.send_to_server(config, request);
+        self.send(config, request);
 
         self.server.transaction.settings.note_text(&facts, None);
         self.server.conn.send_question(OnSuccess::Begin, &sql);

@@ -69,26 +69,28 @@ impl Sending<'_> {
         self.phase.config(self.core, Some(self.server))
     }
 
-    /// Makes `request` the request in flight. Its messages are forwarded to the server from here
-    /// on.
+    /// Whether the server waits for the Sync of a batch.
     #[inline]
-    pub(crate) fn send(&mut self, config: &Snapshot, mut request: Request) {
-        let server = &mut *self.server;
-        if server.conn.due.awaits_sync() {
-            self.state.sequences.continue_with_query(
-                &mut server.conn,
-                &mut server.request,
-                &mut request,
-            );
-            self.end_batch_with(request);
-        } else {
-            self.send_to_server(config, request);
-        }
+    pub(crate) fn has_open_batch(&self) -> bool {
+        self.server.conn.due.awaits_sync()
     }
 
-    /// Starts a request on a connection that has no open batch.
+    /// Makes `request`, which has come in place of a Sync, the end of the open batch.
+    #[cold]
+    pub(crate) fn send_in_batch(&mut self, mut request: Request) {
+        let server = &mut *self.server;
+        self.state.sequences.continue_with_query(
+            &mut server.conn,
+            &mut server.request,
+            &mut request,
+        );
+        self.end_batch_with(request);
+    }
+
+    /// Makes `request` the request in flight, on a connection that has no open batch. Its messages
+    /// are forwarded to the server from here on.
     #[inline]
-    fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
+    pub(crate) fn send(&mut self, config: &Snapshot, mut request: Request) {
         self.deadline.restart();
         self.core.stats().forwarded.add(1);
         let server = &mut *self.server;
