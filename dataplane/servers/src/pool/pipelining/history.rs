@@ -2,9 +2,9 @@
 //! in microseconds.
 //!
 //! A read's time alone does not tell a busy server, which pipelines relieve, from a slow disk, whose
-//! waits they would add up. Behind another read it does: the server's process is running already, so
-//! only the read's own work and waits delay its answer. Until those times are known to be short, at
-//! most one read follows the digest.
+//! waits they would add up. Behind another read it does: a wait for a disk is as long there as alone,
+//! while the reads of a pipeline share their waits for a core. Until a digest's delays there are known
+//! to be short, at most one read follows it.
 
 use quorumsql_config::intern::HashedMap;
 
@@ -21,7 +21,8 @@ const TRIAL: u32 = 16;
 /// The runs alone that a digest needs after trouble. Trouble delays about 10 other reads and may cost
 /// a login, so this keeps the share of delayed reads near a thousandth.
 const PENALTY: u32 = 10_000;
-/// A follower has waited if its answer comes this much later than twice its work explains.
+/// A follower has waited if its answer comes this much later than twice its work and half its usual
+/// wait explain.
 const MIN_WAIT: u64 = 250;
 /// Each wait of a follower adds to its digest's [`Record::waits`], and each prompt answer takes one
 /// off. These are the value of a new digest, the highest of a prompt one, and the one that bars it.
@@ -61,6 +62,8 @@ pub(super) struct History(HashedMap<Record>);
 pub(super) struct Record {
     /// The shortest run: the digest's time if it waits for nothing.
     floor: u64,
+    /// The moving average of what runs alone take beyond the floor.
+    usual_wait: u64,
     /// The runs alone that must come before the next pipeline.
     due: u32,
     waits: u8,
@@ -81,6 +84,7 @@ impl History {
         }
         self.0.entry(digest).or_insert(Record {
             floor: u64::MAX,
+            usual_wait: 0,
             due: TRIAL,
             waits: UNKNOWN_WAITS,
             told: None,
@@ -109,6 +113,8 @@ impl Record {
     #[inline]
     pub(super) fn note_alone(&mut self, time: u64) -> Option<Fitness> {
         self.floor = self.floor.min(time.max(1));
+        let wait = time.saturating_sub(self.floor).min(SLOW);
+        self.usual_wait = (7 * self.usual_wait + wait) / 8;
         self.due = if time < SLOW {
             self.due.saturating_sub(1)
         } else {
@@ -128,7 +134,7 @@ impl Record {
     #[inline]
     pub(super) fn note_follower(&mut self, delay: u64, round_trip: u64) -> Option<Fitness> {
         let work = self.floor()?.saturating_sub(round_trip);
-        if delay < MIN_WAIT + 2 * work {
+        if delay < MIN_WAIT + 2 * work + self.usual_wait / 2 {
             self.waits = self.waits.saturating_sub(1);
             return None;
         }
@@ -177,29 +183,39 @@ mod tests {
     }
 
     /// Of 100,000 runs, those that are pipelined, and those that more than one read may follow. So
-    /// many percent of the pipelined ones wait for 1 ms.
-    fn pipelined_runs(percent: usize) -> [u32; 2] {
+    /// many percent wait: for `alone` on a connection of their own, and for `behind` in a pipeline.
+    fn pipelined_runs(percent: usize, alone: u64, behind: u64) -> [u32; 2] {
         let mut history = History::default();
         let record = history.record(7);
+        record.note_alone(80);
         let mut dice = SeededRandom(1);
         let mut counts = [0, 0];
         for _ in 0..100_000 {
+            let waits = dice.below(100) < percent;
             let Some(work) = record.work(50) else {
-                record.note_alone(80);
+                record.note_alone(if waits { 80 + alone } else { 80 });
                 continue;
             };
             counts[0] += 1;
             counts[1] += u32::from(work < MAX_WORK);
-            record.note_follower(if dice.below(100) < percent { 1000 } else { 40 }, 50);
+            record.note_follower(if waits { behind } else { 40 }, 50);
         }
         counts
     }
 
     #[test]
-    fn reads_that_mostly_wait_for_a_disk_are_seldom_tried_and_a_busy_server_bars_none() {
-        let [tried, followed] = pipelined_runs(80);
-        assert!(tried < 200 && followed < 10, "{tried} and {followed}");
-        let [_, followed] = pipelined_runs(20);
+    fn reads_that_mostly_wait_for_a_disk_are_seldom_tried() {
+        for disk in [1000, 8000] {
+            let [tried, followed] = pipelined_runs(80, disk, disk);
+            assert!(tried < 300 && followed < 30, "{tried} and {followed}");
+        }
+        let [_, followed] = pipelined_runs(20, 1000, 1000);
+        assert!(followed > 99_000, "{followed}");
+    }
+
+    #[test]
+    fn reads_that_wait_for_a_core_are_pipelined_even_if_followers_wait_too() {
+        let [_, followed] = pipelined_runs(90, 1700, 700);
         assert!(followed > 99_000, "{followed}");
     }
 
