@@ -207,7 +207,7 @@ mod tests {
     fn reads_that_mostly_wait_for_a_disk_are_seldom_tried() {
         for disk in [1000, 8000] {
             let [tried, followed] = pipelined_runs(80, disk, disk);
-            assert!(tried < 300 && followed < 30, "{tried} and {followed}");
+            assert!(tried < 200 && followed < 10, "{tried} and {followed}");
         }
         let [_, followed] = pipelined_runs(20, 1000, 1000);
         assert!(followed > 99_000, "{followed}");
