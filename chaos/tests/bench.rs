@@ -12,8 +12,13 @@ fn program() -> String {
 
 /// Runs the program with slow timings of Raft, and returns its tables.
 fn run_patiently(arguments: &str) -> String {
+    run_with(arguments.split(' '))
+}
+
+/// Like [`run_patiently`], for arguments that may have blanks.
+fn run_with<'a>(arguments: impl Iterator<Item = &'a str>) -> String {
     let output = std::process::Command::new(program())
-        .args(arguments.split(' '))
+        .args(arguments)
         .envs(SLOW_TIMINGS)
         // Cargo's variable would make the program build a node.
         .env_remove("CARGO")
@@ -94,6 +99,27 @@ fn the_servers_costs_are_counted_for_each_way() {
 fn plan_reuse_is_measured_for_each_way() {
     let output = run_patiently("bench plans --seconds 0.2 --rounds 2");
     assert_eq!(figures(&output, &[], "Server's CPU, µs").len(), 3 * 3 * 4);
+}
+
+#[test]
+fn transactions_are_measured_in_each_cell_and_through_a_further_pooler() {
+    let config = tempfile::NamedTempFile::new().unwrap();
+    let relay = "listen sql\n bind \"127.0.0.1:$PORT\"\n server only \"127.0.0.1:$SERVER\"\n";
+    std::fs::write(&config, relay).unwrap();
+    let pooler = format!(
+        "--pooler=relay=haproxy -db -n 100 -f {}",
+        config.path().display()
+    );
+    let arguments = "bench transactions --seconds 0.5 --rounds 2".split(' ');
+    let output = run_with(arguments.chain([&*pooler]));
+    for way in ["PgBouncer", "relay", "node"] {
+        assert_eq!(
+            figures(&output, &[way], "Server's CPU, µs").len(),
+            8,
+            "{way}"
+        );
+    }
+    assert_eq!(figures(&output, &["node", "PgBouncer"], "Rounds"), [2.0; 8]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. Only the parts
-//! `idle-crowd` and `tenants` and the option `--stored` judge; elsewhere only a set-up that fails is an error.
+//! `idle-crowd`, `tenants` and `transactions` and the option `--stored` judge; elsewhere only a set-up that fails is an
+//! error.
 #![forbid(unsafe_code)]
 
 mod admin_port;
@@ -25,6 +26,7 @@ mod monitor;
 mod pass;
 mod perf;
 mod pipelining;
+mod pooler;
 mod promotion;
 mod ratio;
 mod replicas;
@@ -38,6 +40,7 @@ mod snapshot;
 mod split;
 mod tenants;
 mod traffic;
+mod transactions;
 mod usage;
 mod workload;
 
@@ -75,8 +78,8 @@ enum Part {
     Pgsql,
     /// Calls of a PostgreSQL function, beside a constant.
     Calls,
-    /// Read-write transactions of 16 clients.
-    Transactions,
+    /// The prepared read-write transactions of sysbench and pgbench, with 16 clients.
+    ReadWrite,
     /// Point selects of 16 clients with TLS towards the clients, and towards the server.
     Tls,
     /// A login for each query: without TLS, and with an ECDSA and an RSA certificate.
@@ -91,6 +94,8 @@ enum Part {
     ServerCosts,
     /// Django's reads by random keys, with and without plan reuse: PostgreSQL's processor time, the latency and the throughput, beside PgBouncer and direct connections.
     Plans,
+    /// TPC-C and Django's requests, as text and as unnamed statements, with and without a network: PostgreSQL's processor time, the latency and the throughput, beside PgBouncer. Fails if TPC-C's tables become inconsistent.
+    Transactions,
     /// Writes of many tenants during a migration and a restart, and their cost to the server: with and without the catalog check, through PgBouncer and directly. Fails if a client gets an error.
     Tenants,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
@@ -180,6 +185,8 @@ pub struct BenchArgs {
     costs: server_costs::CostArgs,
     #[command(flatten)]
     pipelining: pipelining::PipeliningArgs,
+    #[command(flatten)]
+    transaction_args: transactions::TransactionArgs,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -324,7 +331,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Mysql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Mysql]),
             Part::Pgsql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Pgsql]),
             Part::Calls => traffic(&[traffic::CALLS], &[Protocol::Pgsql]),
-            Part::Transactions => traffic(&[traffic::TRANSACTIONS], BOTH),
+            Part::ReadWrite => traffic(&[traffic::READ_WRITE], BOTH),
             Part::Tls => traffic(&traffic::TLS, BOTH),
             Part::Logins => traffic(&traffic::LOGINS, BOTH),
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
@@ -333,9 +340,16 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             }),
             Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
-            Part::ServerCosts | Part::Plans if !generator(Protocol::Pgsql) => Vec::new(),
+            Part::ServerCosts | Part::Plans | Part::Transactions if !generator(Protocol::Pgsql) => {
+                Vec::new()
+            }
             Part::ServerCosts => vec![server_costs::run(&args.costs, limits.rounds)],
             Part::Plans => vec![server_costs::plans::run(limits)],
+            Part::Transactions => {
+                let clients = args.selection.clients_or(&transactions::CLIENTS);
+                let cells = &args.transaction_args;
+                vec![transactions::run(cells, field, clients, limits)]
+            }
             Part::Tenants => args.for_protocols(|protocol| {
                 let migration = Duration::from_secs(args.migration.into());
                 runtime.block_on(tenants::run(protocol, &args.tenants, migration))

@@ -121,9 +121,7 @@ impl Load {
         if let Some(rate) = rate {
             pace(&mut command, self.protocol, self.clients, rate);
         }
-        // The generator reaches this limit only if the benchmark is killed.
-        let longest = (2 * PATIENCE).as_secs() + self.seconds as u64;
-        command.arg(format!("--time={longest}"));
+        command.arg(time_limit(self.seconds));
         let mut generator = Generator::spawn(&mut command, stop, directory)?;
         // Logins begin at once, and would take long to fill the buffer of pgbench's log.
         generator.wait_for_log(if self.query == Query::Login { 0 } else { 1 })?;
@@ -194,6 +192,11 @@ impl Load {
             .arg(directory.join(LOG_PREFIX));
         Ok(command)
     }
+}
+
+/// The option that ends sysbench or pgbench if the benchmark is killed in a turn of so many `seconds`.
+pub(crate) fn time_limit(seconds: f64) -> String {
+    format!("--time={}", (2 * PATIENCE).as_secs() + seconds as u64)
 }
 
 /// Lets the `clients` of sysbench or pgbench together send `rate` requests a second, at random

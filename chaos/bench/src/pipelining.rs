@@ -4,7 +4,6 @@
 //! random times, and their latency counts from the time at which they were due.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -69,9 +68,6 @@ struct Bench<'a> {
     field: Field,
     limits: Limits,
     rig: Rig,
-    server: SocketAddr,
-    /// The relay through which the proxies reach the server now.
-    relay: Option<DelayRelay>,
     ratios: Table,
     medians: Table,
 }
@@ -130,9 +126,7 @@ impl<'a> Bench<'a> {
             args,
             field,
             limits,
-            server: (Ipv4Addr::LOCALHOST, rig.ways[0].port).into(),
             rig,
-            relay: None,
             ratios: Table::new(title, &ratios),
             medians: Table::new("Medians. The costs are those of one read.", &medians),
         })
@@ -199,17 +193,13 @@ impl<'a> Bench<'a> {
         (self.rig.proxies()).try_for_each(|(way, _)| load.run(way).map(drop))
     }
 
-    /// Starts all proxies anew, with a relay between them and the server.
+    /// Calls [`Rig::put_relay`], and fills the pools of the new proxies.
     fn put_relay(
         &mut self,
         start: impl FnOnce(Vec<Route>) -> io::Result<DelayRelay>,
     ) -> anyhow::Result<()> {
-        self.rig.stop_proxies();
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        self.rig.ways[0].port = listener.local_addr()?.port();
-        self.relay = Some(start(vec![(listener, self.server)])?);
         let duty = self.args.duty(self.rig.protocol);
-        self.rig.start_proxies(&self.field, duty)?;
+        self.rig.put_relay(&self.field, duty, start)?;
         self.fill_pools()
     }
 

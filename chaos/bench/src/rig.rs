@@ -2,6 +2,8 @@
 //! I/O driver, and through nodes of another build or with other settings.
 
 use std::any::Any;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
@@ -15,7 +17,9 @@ use quorumsql_harness::servers::{
 };
 use quorumsql_harness::{admin, own_file};
 
+use super::delay::{DelayRelay, Route};
 use super::load;
+use super::pooler::Pooler;
 
 /// The file, among a way's TLS files, that makes sysbench and pgbench exchange keys by X25519.
 /// That is OpenSSL's default, but a machine's own settings may prefer a curve that costs a login
@@ -122,6 +126,9 @@ pub(crate) struct Field {
     /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__THREADS=1. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     variant: Vec<(String, String)>,
+    /// A further PostgreSQL pooler, for loads without TLS. The shell's COMMAND must become the pooler: on $PORT of 127.0.0.1, in front of the port $SERVER, with $POOL connections for the user, password and database `demo`. May be repeated.
+    #[arg(long, value_name = "NAME=COMMAND", value_parser = assignment)]
+    pooler: Vec<(String, String)>,
     /// Ways that are left out: direct, HAProxy, PgBouncer, Odyssey, Pgpool-II, Router, Patroni, and nodes on io_uring or epoll.
     #[arg(long, value_delimiter = ',', value_name = "WAYS")]
     without: Vec<String>,
@@ -201,6 +208,9 @@ pub(crate) struct Rig {
     pub(crate) ways: Vec<Way>,
     nodes: Vec<Demo>,
     peers: Vec<Box<dyn Any>>,
+    /// The relay through which the direct way and the proxies reach the server.
+    relay: Option<DelayRelay>,
+    server_address: SocketAddr,
     _server: Box<dyn Any>,
     /// The certificate that all processes share, under the file names that sysbench expects.
     files: Files,
@@ -290,6 +300,8 @@ impl Rig {
             ways: vec![direct],
             nodes: Vec::new(),
             peers: Vec::new(),
+            relay: None,
+            server_address: (Ipv4Addr::LOCALHOST, port).into(),
             _server: server,
             files,
             certified,
@@ -298,9 +310,23 @@ impl Rig {
         Ok(rig)
     }
 
+    /// Starts all proxies anew, with a relay between them and the server.
+    pub(crate) fn put_relay(
+        &mut self,
+        field: &Field,
+        duty: Duty,
+        start: impl FnOnce(Vec<Route>) -> io::Result<DelayRelay>,
+    ) -> anyhow::Result<()> {
+        self.stop_proxies();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        self.ways[0].port = listener.local_addr()?.port();
+        self.relay = Some(start(vec![(listener, self.server_address)])?);
+        self.start_proxies(field, duty)
+    }
+
     /// Starts the peers and the nodes, in front of the direct way's port.
-    pub(crate) fn start_proxies(&mut self, field: &Field, duty: Duty) -> anyhow::Result<()> {
-        self.start_peers(field, duty, &self.certified.clone());
+    fn start_proxies(&mut self, field: &Field, duty: Duty) -> anyhow::Result<()> {
+        self.start_peers(field, duty, &self.certified.clone())?;
         for driver in field.drivers() {
             self.start_nodes(field, driver, duty);
         }
@@ -334,7 +360,12 @@ impl Rig {
         }
     }
 
-    fn start_peers(&mut self, field: &Field, duty: Duty, certified: &Certified) {
+    fn start_peers(
+        &mut self,
+        field: &Field,
+        duty: Duty,
+        certified: &Certified,
+    ) -> anyhow::Result<()> {
         let plain = PeerOptions::plain(self.ways[0].port);
         let options = PeerOptions {
             connections: duty.connections.unwrap_or(plain.connections),
@@ -363,12 +394,19 @@ impl Rig {
             let peer = Odyssey::start(options);
             self.add_peer(ODYSSEY, peer.port, peer.process.pid(), peer);
         }
+        if is_pgsql && duty.tls.is_none() {
+            for (name, command) in &field.pooler {
+                let peer = Pooler::start(name, command, options)?;
+                self.add_peer(name.clone().leak(), peer.port, peer.process.pid(), peer);
+            }
+        }
         // Only with MySQL's own servers does it share connections, or end a client's TLS.
         let routes = !is_pgsql && duty.connections.is_none() && !passes_tls;
         if routes && field.has("mysqlrouter", ROUTER) {
             let peer = MysqlRouter::start(options);
             self.add_peer(ROUTER, peer.port, peer.process.pid(), peer);
         }
+        Ok(())
     }
 
     fn add_peer(&mut self, name: &'static str, port: u16, pid: u32, peer: impl Any) -> &mut Way {

@@ -17,7 +17,7 @@ enum Statements {
 /// The loads of a series that are selected to run.
 #[derive(Args, Debug)]
 pub(crate) struct Selection {
-    /// Numbers of clients, up to 400 each [default: 8 in the part shapes, 32 in replicas, 1,16,64 in split, 1,16,64,256 for point selects].
+    /// Numbers of clients, up to 400 each [default: 8 in the part shapes, 4 in transactions, 32 in replicas, 1,16,64 in split, 1,16,64,256 for point selects].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=400))]
     clients: Vec<u16>,
     /// Only loads with this kind of statements, in the parts from mysql to full-pool.
@@ -92,7 +92,7 @@ pub(crate) const CALLS: Series = Series {
     ],
     ..POINT_SELECTS
 };
-pub(crate) const TRANSACTIONS: Series = Series {
+pub(crate) const READ_WRITE: Series = Series {
     title: "transactions",
     duty: NO_DUTY,
     queries: &[(Query::Transaction, true)],

@@ -37,6 +37,8 @@ const COLUMNS: [&str; 7] = [
     "Logins",
 ];
 
+/// The Django application, whose header lists its commands.
+pub(crate) const SHOP: &str = include_str!("shop.py");
 const AUDITED_TABLE: &str = "SET ROLE demo; CREATE TABLE orders (id bigserial PRIMARY KEY, n int); \
     CREATE TABLE orders_history (LIKE orders); \
     CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN BODY; RETURN NULL; END $$; \
@@ -126,7 +128,7 @@ fn add_rows(table: &mut Table, work: &str, ways: &[&str], costs: &[Vec<Cost>]) {
     }
 }
 
-fn has_django() -> bool {
+pub(crate) fn has_django() -> bool {
     let import = Command::new(python_program())
         .args(["-c", "import django, psycopg"])
         .output();
@@ -178,7 +180,7 @@ impl Site {
         server.root("ALTER ROLE demo NOSUPERUSER CREATEDB");
         let directory = tempfile::tempdir()?;
         std::fs::write(directory.path().join("write.sql"), AUDITED_WRITE)?;
-        std::fs::write(directory.path().join("shop.py"), include_str!("shop.py"))?;
+        std::fs::write(directory.path().join("shop.py"), SHOP)?;
         Ok(Self {
             server,
             directory,
