@@ -33,10 +33,10 @@ impl Machine {
     }
 
     /// The [`Self::server`] of the machine whose row has `names` after its first column.
-    pub(crate) fn server_of<'a>(names: impl Iterator<Item = &'a [u8]>) -> u64 {
+    pub(crate) fn server_of(names: impl IntoIterator<Item: AsRef<[u8]>>) -> u64 {
         let mut server = Xxh3::new();
         for name in names {
-            server.update(name);
+            server.update(name.as_ref());
             server.update(&[0]);
         }
         server.digest().max(1)

@@ -26,7 +26,7 @@ impl NamedServer {
         let mut lines = text.split('\n');
         let (host, port) = lines.next()?.rsplit_once(':')?;
         let word = lines.next()?;
-        let listed = lines.map(|line| Machine::server_of(line.split('\t').map(str::as_bytes)));
+        let listed = lines.map(|line| Machine::server_of(line.split('\t')));
         Some(Self {
             address: ServerAddress {
                 host: host.into(),

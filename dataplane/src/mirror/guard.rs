@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn only_a_server_with_data_of_its_own_is_independent() {
         let original = Identity {
-            machine: "a".into(),
+            server: 1,
             cluster: Some("galera".into()),
             replication: Replication::Replica,
             id: Some("1".into()),
@@ -196,7 +196,7 @@ mod tests {
         };
         let of_clone = |change: fn(&mut Identity)| {
             let mut clone = Identity {
-                machine: "b".into(),
+                server: 2,
                 id: original.id.clone(),
                 ..Identity::default()
             };
@@ -204,7 +204,11 @@ mod tests {
             relation(&original, &clone, "shop")
         };
         assert_eq!(of_clone(|_| ()), Relation::Independent);
-        assert_eq!(of_clone(|it| it.machine = "a".into()), Relation::SameData);
+        assert_eq!(of_clone(|it| it.server = 1), Relation::SameData);
+        assert_eq!(
+            of_clone(|it| (it.server, it.id) = (1, Some("2".into()))),
+            Relation::Independent
+        );
         assert_eq!(
             of_clone(|it| it.cluster = Some("galera".into())),
             Relation::SameData

@@ -4,12 +4,13 @@
 //! what a product does not have.
 
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::status::mysql::State;
 use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
 
 use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
-use super::row::{first_row, pivot, required};
+use super::row::{first_row, required};
 
 /// Keeps the check of a node with a long receive queue from waiting for that queue.
 pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
@@ -35,7 +36,9 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
 async fn ask(server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
     let status = server.query(STATUS).await?;
     let variables = server.query(VARIABLES).await?;
-    Ok(pivot(status.rows.into_iter().chain(variables.rows)))
+    Ok(QueryRows::pivot(
+        status.rows.into_iter().chain(variables.rows),
+    ))
 }
 
 /// The member's identity; a server outside any cluster may have none.
@@ -70,8 +73,8 @@ fn facts(row: TextRow<'_>) -> Result<GaleraFacts, Failure> {
             .ok()
     };
     Ok(GaleraFacts {
-        cluster_uuid: row
-            .text("wsrep_cluster_state_uuid")
+        cluster_uuid: State(row)
+            .galera_cluster()
             .filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty())
             .map(String::from),
         primary,
@@ -94,10 +97,7 @@ fn facts(row: TextRow<'_>) -> Result<GaleraFacts, Failure> {
         recv_queue_max: row.number("wsrep_local_recv_queue_max").unwrap_or(0),
         segment: option("gmcast.segment").unwrap_or(0),
         weight: option("pc.weight").unwrap_or(1),
-        position: row
-            .number("wsrep_last_committed")
-            .filter(|number| *number != u64::MAX)
-            .map(Position::Seqno),
+        position: State(row).last_committed().map(Position::Seqno),
     })
 }
 

@@ -9,7 +9,7 @@ use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::promotion::Synchrony;
 use quorumsql_topology::proof::Filter;
 use quorumsql_topology::status::gtids::Gtids;
-use quorumsql_topology::status::mysql::{self as status, Channel};
+use quorumsql_topology::status::mysql::{self as status, Channel, State};
 use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{
     CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts, mysql_status,
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use super::check::{CheckAnswer, Failure, Sign};
 use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
-use super::row::{first_row, pivot};
+use super::row::first_row;
 use super::semi_sync::{self, SemiSync};
 use super::testimony;
 
@@ -214,9 +214,7 @@ impl Replication {
                     .take(MAX_SOURCES)
                     .map(Channel::source)
                     .collect();
-                let runs = sources
-                    .iter()
-                    .all(|source| source.receiving && source.applying);
+                let runs = sources.iter().all(ReplicationSource::is_running);
                 self.steady_with = read_only
                     .filter(|read_only| runs && !(*read_only && sources.is_empty()))
                     .map(now);
@@ -297,7 +295,7 @@ impl Replication {
 /// Runs a `SHOW` of names and values within half of the remaining time, and returns them as one row.
 async fn show(server: &mut Querier<'_>, statement: &str, deadline: Instant) -> Option<QueryRows> {
     let answer = timeout((deadline - Instant::now()) / 2, server.query(statement)).await;
-    Some(pivot(answer.ok()?.ok()?.rows))
+    Some(QueryRows::pivot(answer.ok()?.ok()?.rows))
 }
 
 fn role_statement(check: CheckType, parts: &[Part]) -> String {
@@ -324,8 +322,8 @@ fn position_error(parts: &Parts) -> Option<String> {
 fn machine(row: TextRow<'_>) -> Option<String> {
     let host = row.text("hostname")?;
     let port = row.text("port")?;
-    let uuid = row.text("server_uuid").map(|uuid| format!(" {uuid}"));
-    let id = row.text("server_id")?;
+    let uuid = State(row).uuid().map(|uuid| format!(" {uuid}"));
+    let id = State(row).server_id()?;
     Some(format!(
         "{host}:{port} (server_id {id}{})",
         uuid.unwrap_or_default()
@@ -341,6 +339,7 @@ fn facts(row: TextRow<'_>, check: CheckType) -> MysqlFacts {
         CheckType::Either => both().map(|(server, engine)| server || engine),
         CheckType::Both => both().map(|(server, engine)| server && engine),
     };
+    let state = State(row);
     let gtids = Gtids(row);
     let list = |text: Option<&str>| {
         let text = text.filter(|text| !text.is_empty())?;
@@ -353,9 +352,9 @@ fn facts(row: TextRow<'_>, check: CheckType) -> MysqlFacts {
     let offline_mode = row.flag("offline_mode") == Some(true);
     MysqlFacts {
         read_only: read_only.map(|flag| flag || offline_mode),
-        server_id: row.number("server_id").unwrap_or(0),
-        uuid: row
-            .text("server_uuid")
+        server_id: state.server_id().map_or(0, u64::from),
+        uuid: state
+            .uuid()
             .filter(|uuid| uuid.len() == 36)
             .map(String::from),
         position,

@@ -23,27 +23,13 @@ pub(super) fn required<'a, T>(
     })
 }
 
-/// Turns rows of name and value, as SHOW returns them, into one row.
-pub(super) fn pivot(pairs: impl IntoIterator<Item = Vec<Option<String>>>) -> QueryRows {
-    let pairs = pairs
-        .into_iter()
-        .filter_map(|pair| <[_; 2]>::try_from(pair).ok());
-    let (columns, values) = pairs
-        .map(|[name, value]| (name.unwrap_or_default(), value))
-        .unzip();
-    QueryRows {
-        columns,
-        rows: vec![values],
-    }
-}
-
 /// Builds a row from `name=value name=NULL`. Of two equal names, the first counts.
 #[cfg(test)]
 pub(super) fn scripted(text: &str) -> QueryRows {
     let pairs = text
         .split_whitespace()
         .filter_map(|pair| pair.split_once('='));
-    pivot(
+    QueryRows::pivot(
         pairs.map(|(name, value)| vec![Some(name.into()), (value != "NULL").then(|| value.into())]),
     )
 }

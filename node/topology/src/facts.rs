@@ -294,9 +294,7 @@ impl ServerFacts {
     /// `needs_source`, because readers on shared storage have no source.
     pub fn replication_fault(&self, needs_source: bool) -> Option<String> {
         let sources = self.sources()?;
-        let stopped = sources
-            .iter()
-            .find(|source| !source.receiving || !source.applying);
+        let stopped = sources.iter().find(|source| !source.is_running());
         Some(match stopped {
             Some(source) if source.receiving => "it does not apply what it receives".into(),
             Some(source) if source.error != 0 => format!(

@@ -4,11 +4,11 @@
 use super::{MemberState, Reason, ServerFacts};
 
 /// Galera's `wsrep_local_state` of a donor or a desynced node.
-pub(crate) const DONOR: u8 = 2;
+pub const DONOR: u8 = 2;
 /// `wsrep_local_state` of a node that has all data and is catching up.
 pub(crate) const JOINED: u8 = 3;
 /// `wsrep_local_state` of a node in normal operation.
-pub(crate) const SYNCED: u8 = 4;
+pub const SYNCED: u8 = 4;
 
 /// Why a server must serve neither reads nor writes in a domain with this identity and highest timeline.
 pub fn fault(facts: &ServerFacts, identity: Option<&str>, highest_timeline: u32) -> Option<Reason> {

@@ -32,6 +32,11 @@ impl ReplicationSource {
     pub fn is_at(&self, host: &str, port: u16) -> bool {
         self.host == host && self.port == port
     }
+
+    /// Whether the replica both receives and applies.
+    pub fn is_running(&self) -> bool {
+        self.receiving && self.applying
+    }
 }
 
 /// The values of a row by the names of their columns, in any case.

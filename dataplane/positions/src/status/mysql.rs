@@ -39,6 +39,16 @@ macro_rules! mysql_status {
     };
 }
 
+/// Asks for the variables that [`State`] reads, and for the replication filters. SHOW leaves out
+/// what a product lacks, and needs no privilege.
+pub const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname', 'port', \
+    'datadir', 'server_id', 'server_uuid', 'read_only', 'innodb_read_only', 'gtid_slave_pos', \
+    'group_replication_group_name') OR Variable_name LIKE 'replicate%'";
+
+/// Asks for the status values that [`State`] reads.
+pub const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
+    ('wsrep_cluster_state_uuid', 'wsrep_last_committed', 'Slaves_running')";
+
 /// The statements for the binary log's position and filters, in the order in which to try them.
 /// MySQL before 8.2 has only the last.
 pub const fn log_statements(is_mariadb: bool) -> &'static [&'static str] {
@@ -55,6 +65,58 @@ pub const fn statements(is_mariadb: bool) -> &'static [&'static str] {
         &["SHOW ALL SLAVES STATUS"]
     } else {
         &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]
+    }
+}
+
+/// Some of the values of [`VARIABLES`] and [`STATUS`], or columns with their names.
+#[derive(Clone, Copy, Debug)]
+pub struct State<Row>(pub Row);
+
+impl<'a, Row: Columns<'a>> State<Row> {
+    /// The values of the `machine` columns of [`mysql_status`], in their order.
+    pub fn machine(self) -> [&'a str; 4] {
+        ["hostname", "port", "datadir", "server_id"]
+            .map(|name| self.0.get(name).unwrap_or_default())
+    }
+
+    /// The id under which the server logs its own transactions.
+    pub fn server_id(self) -> Option<u32> {
+        self.0.number("server_id")
+    }
+
+    /// MySQL's `server_uuid`.
+    pub fn uuid(self) -> Option<&'a str> {
+        self.0.text("server_uuid")
+    }
+
+    /// Whether `read_only` is known to be off.
+    pub fn is_writable(self) -> bool {
+        self.0.flag("read_only") == Some(false)
+    }
+
+    /// Whether `innodb_read_only` is on, as on Aurora's readers, which share the writer's storage.
+    pub fn is_storage_read_only(self) -> bool {
+        self.0.flag("innodb_read_only") == Some(true)
+    }
+
+    /// MariaDB's number of channels that apply, which needs no privilege to see.
+    pub fn running_channels(self) -> Option<u32> {
+        self.0.number("Slaves_running")
+    }
+
+    /// The name of the server's replication group.
+    pub fn group(self) -> Option<&'a str> {
+        self.0.text("group_replication_group_name")
+    }
+
+    /// The UUID of a Galera node's cluster, which is all zeros until the node has joined one.
+    pub fn galera_cluster(self) -> Option<&'a str> {
+        self.0.text("wsrep_cluster_state_uuid")
+    }
+
+    /// A Galera node's last commit. A node that has not joined yet reports -1, signed or unsigned.
+    pub fn last_committed(self) -> Option<u64> {
+        (self.0.number("wsrep_last_committed")).filter(|number| *number != u64::MAX)
     }
 }
 

@@ -6,45 +6,48 @@ use crate::parse_lsn;
 
 /// The SQL of the columns that [`State`] reads, as a literal for `concat!`. `from` provides
 /// `in_recovery`, on which the other columns depend, and `join_receiver` provides `receiver`.
+/// The names have a schema, because some readers run with an application's `search_path`.
 #[macro_export]
 macro_rules! pgsql_status {
     ($first:ident, $($rest:ident),+) => {
         concat!($crate::pgsql_status!($first) $(, ", ", $crate::pgsql_status!($rest))+)
     };
     (from) => {
-        " FROM pg_is_in_recovery() AS in_recovery"
+        " FROM pg_catalog.pg_is_in_recovery() AS in_recovery"
     };
     (join_receiver) => {
-        " LEFT JOIN pg_stat_wal_receiver AS r ON true"
+        " LEFT JOIN pg_catalog.pg_stat_wal_receiver AS r ON true"
     };
     // Without `pg_monitor`, every column but `pid` is NULL.
     (receiver) => {
         "r.pid, r.status, r.received_tli, r.sender_host, r.sender_port"
     };
     (wal_file) => {
-        "CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file"
+        "CASE WHEN NOT in_recovery \
+        THEN pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()) END AS wal_file"
     };
     // A standby without a receiver shows its timeline only here.
     (control_timeline) => {
-        "CASE WHEN in_recovery THEN greatest((pg_control_checkpoint()).timeline_id, \
-        (pg_control_recovery()).min_recovery_end_timeline) END AS control_timeline"
+        "CASE WHEN in_recovery THEN greatest((pg_catalog.pg_control_checkpoint()).timeline_id, \
+        (pg_catalog.pg_control_recovery()).min_recovery_end_timeline) END AS control_timeline"
     };
     (lsn) => {
-        "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn"
+        "CASE WHEN in_recovery THEN pg_catalog.pg_last_wal_receive_lsn() \
+        ELSE pg_catalog.pg_current_wal_lsn() END AS lsn"
     };
     // Unlike `lsn`, leaves out the WAL that a primary could lose in a crash.
     (flushed_lsn) => {
-        "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() \
-        ELSE pg_current_wal_flush_lsn() END AS lsn"
+        "CASE WHEN in_recovery THEN pg_catalog.pg_last_wal_receive_lsn() \
+        ELSE pg_catalog.pg_current_wal_flush_lsn() END AS lsn"
     };
     (replayed) => {
-        "CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed"
+        "CASE WHEN in_recovery THEN pg_catalog.pg_last_wal_replay_lsn() END AS replayed"
     };
     (paused) => {
-        "CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused"
+        "CASE WHEN in_recovery THEN pg_catalog.pg_is_wal_replay_paused() END AS paused"
     };
     (system_identifier) => {
-        "(pg_control_system()).system_identifier"
+        "(pg_catalog.pg_control_system()).system_identifier"
     };
     // Standbys and restored backups share the system identifier, so only the start time tells
     // machines apart. A cutover stores this form.
@@ -53,16 +56,24 @@ macro_rules! pgsql_status {
     };
     // The start time for messages.
     (started_utc) => {
-        "pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started"
+        "pg_catalog.pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started"
     };
     // The start time in a form that no setting of a client's session changes.
     (machine) => {
-        "pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex')"
+        "pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex') \
+        AS machine"
     };
 }
 
 /// Asks only for the system identifier, which an account may be denied.
-pub const SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+pub const SYSTEM: &str = concat!("SELECT ", pgsql_status!(system_identifier));
+
+/// Asks which machine the server is, and for its role.
+pub const IDENTITY: &str = concat!(
+    "SELECT in_recovery, ",
+    pgsql_status!(machine),
+    pgsql_status!(from)
+);
 
 /// Asks a primary for the position that covers its commits. Reads the insert position, because a
 /// commit with `synchronous_commit = off` may not be flushed yet. The statement's snapshot is taken
@@ -84,6 +95,16 @@ impl<'a, Row: Columns<'a>> State<Row> {
     /// Whether the server is a standby.
     pub fn in_recovery(self) -> Option<bool> {
         self.0.flag("in_recovery")
+    }
+
+    /// Whether the server is known to be a standby.
+    pub fn is_standby(self) -> bool {
+        self.in_recovery() == Some(true)
+    }
+
+    /// A text that tells this run of the server from all other machines.
+    pub fn machine(self) -> &'a str {
+        self.0.get("machine").unwrap_or_default()
     }
 
     /// The identifier that a primary shares with its standbys and backups.
@@ -117,8 +138,16 @@ impl<'a, Row: Columns<'a>> State<Row> {
 
     /// A standby's replayed LSN. A promoted server keeps its last one, which does not count.
     pub fn replayed(self) -> Option<u64> {
-        let replayed = self.0.text("replayed");
-        parse_lsn(replayed.filter(|_| self.in_recovery() == Some(true))?)
+        parse_lsn(self.0.text("replayed").filter(|_| self.is_standby())?)
+    }
+
+    /// The end of the WAL that the server's data reflects.
+    pub fn applied(self) -> Option<u64> {
+        if self.is_standby() {
+            self.replayed()
+        } else {
+            self.lsn()
+        }
     }
 
     /// The end of the WAL that the server has. A standby may have replayed more than it has

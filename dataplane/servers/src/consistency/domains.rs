@@ -288,7 +288,7 @@ impl Inputs {
     /// The machine behind `reader` that the survey has found to be `writer`.
     fn writer_behind(&self, reader: &ProbedServer, writer: &ProbedServer) -> Option<Machine> {
         let last = self.surveys[reader.protocol.index()].get(&reader.address)?;
-        let is_same = last.identity.as_ref()?.machine == self.identity(writer)?.machine;
+        let is_same = (last.identity.as_ref()?).is_same_server(self.identity(writer)?);
         last.machine.filter(|_| is_same)
     }
 

@@ -163,7 +163,7 @@ mod tests {
         };
         let identity = |(_, name): &(u32, &str)| {
             let mut one = Identity {
-                machine: name[..1].into(),
+                server: name.as_bytes()[0].into(),
                 id: Some(name.get(1..2)?.into()),
                 ..Identity::default()
             };

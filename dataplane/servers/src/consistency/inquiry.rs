@@ -10,12 +10,7 @@ use quorumsql_positions::status::{Columns as _, pgsql};
 use crate::pool::ConnectError;
 use crate::probe::{ProbeConnection, QueryRows};
 
-/// SHOW leaves out the variables that a product lacks.
-const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_id', 'server_uuid', \
-    'innodb_read_only', 'group_replication_group_name') OR Variable_name LIKE 'replicate%'";
 const SKIPS_MARKED: &str = "replicate_events_marked_for_skip";
-const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
-    ('wsrep_cluster_state_uuid', 'wsrep_last_committed')";
 /// `wsrep_last_committed` lags behind a commit while an earlier one is still being applied. This
 /// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
 const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
@@ -71,10 +66,8 @@ impl Inquiry {
         };
         if protocol == Protocol::Mysql {
             inquiry.begin_mysql(connection).await?;
-        } else if let Some(system) = connection.query_if_allowed(pgsql::SYSTEM).await? {
-            inquiry.settings.cluster = pgsql::State(system.first())
-                .system_identifier()
-                .map(String::from);
+        } else {
+            inquiry.settings.cluster = connection.system_identifier().await?;
         }
         Ok(inquiry)
     }
@@ -85,23 +78,19 @@ impl Inquiry {
         } else {
             ServerKind::Mysql
         };
-        let variables = connection.query(VARIABLES).await?;
+        let values = connection.show(&[mysql::VARIABLES, mysql::STATUS]).await?;
+        let variable = |name: &str| values.first().text(name);
+        let state = mysql::State(values.first());
         let settings = &mut self.settings;
-        let variable = |name: &str| variables.variable(name);
-        settings.server_id = variable("server_id")
-            .and_then(|id| id.parse().ok())
-            .unwrap_or(0);
-        settings.server_uuid = variable("server_uuid").map(String::from);
+        settings.server_id = state.server_id().map_or(0, u64::from);
+        settings.server_uuid = state.uuid().map(String::from);
         settings.log_filter = match connection.log_status().await? {
             Some(log) => Filter::find(&["binlog_do_db", "binlog_ignore_db"], |name| {
                 log.first().text(name).is_some()
             }),
             None => Filter::Hidden,
         };
-        if (connection.query(GALERA).await?)
-            .variable("wsrep_cluster_state_uuid")
-            .is_some()
-        {
+        if state.galera_cluster().is_some() {
             self.kind = ServerKind::Galera;
             settings.apply_filter = Filter::find(&FILTERS, |name| variable(name).is_some());
             let setup = match self.role {
@@ -117,11 +106,11 @@ impl Inquiry {
             settings.apply_filter = Filter::Set(SKIPS_MARKED.into());
         }
         // The channels of a replication group are not in the status, and can have no filter.
-        let is_member = variable("group_replication_group_name").is_some();
+        let is_member = state.group().is_some();
         let status = connection.replica_status().await?;
         let has_channel = status.iter().any(|(_, channels)| !channels.rows.is_empty());
         match status {
-            _ if !has_channel && variable("innodb_read_only") == Some("ON") => {
+            _ if !has_channel && state.is_storage_read_only() => {
                 self.kind = ServerKind::SharedStorage
             }
             Some(_) if !has_channel && is_member => {}
@@ -149,7 +138,7 @@ impl Inquiry {
             (ServerKind::Mariadb, Role::Reader) => gtids::MARIADB_READER,
             (ServerKind::Mysql, Role::Writer) => gtids::MYSQL_WRITER,
             (ServerKind::Mysql, Role::Reader) => gtids::MYSQL_READER,
-            (ServerKind::Galera, _) => GALERA,
+            (ServerKind::Galera, _) => mysql::STATUS,
             (ServerKind::Pgsql, Role::Writer) => pgsql::COMMITTED,
             (ServerKind::Pgsql, Role::Reader) => pgsql::REPLAYED,
         };
@@ -172,7 +161,7 @@ impl Inquiry {
         let state = pgsql::State(row);
         let gtids = Gtids(row);
         let is_on = row.get("is_on") == Some("1");
-        report.server_id = row.number("server_id").unwrap_or(report.server_id);
+        report.server_id = (mysql::State(row).server_id()).map_or(report.server_id, u64::from);
         Some(match (self.kind, self.role) {
             (ServerKind::SharedStorage, _) => return None,
             (ServerKind::Mysql, _) => Position::GtidSet(gtids.executed().filter(|_| is_on)?.into()),
@@ -183,11 +172,10 @@ impl Inquiry {
                 gtids.commits().filter(|_| is_on)?
             }
             (ServerKind::Galera, _) => {
-                report.cluster = Some(answer.variable("wsrep_cluster_state_uuid")?.into());
-                // A node that has not joined the cluster yet reports -1, signed or unsigned.
-                let last = answer.variable("wsrep_last_committed");
-                let last: i64 = last.and_then(|last| last.parse().ok()).unwrap_or(0);
-                Position::Seqno(last.try_into().unwrap_or(0))
+                let status = QueryRows::pivot(answer.rows.clone());
+                let node = mysql::State(status.first());
+                report.cluster = Some(node.galera_cluster()?.into());
+                Position::Seqno(node.last_committed().unwrap_or(0))
             }
             (ServerKind::Pgsql, Role::Writer) => {
                 let inserted = state.lsn()?;

@@ -2,25 +2,14 @@
 //! servers it replicates from.
 
 use quorumsql_config::Protocol;
-use quorumsql_positions::pgsql_status;
+use quorumsql_positions::Gtid;
 use quorumsql_positions::status::mysql::{self, Channel};
-use quorumsql_positions::status::{Columns as _, pgsql};
+use quorumsql_positions::status::{Columns as _, TextRow, pgsql};
 
 use super::{ProbeConnection, QueryRows};
 use crate::machine::{self, Machine};
 use crate::pool::ConnectError;
 
-/// SHOW leaves out the variables that a product lacks, and needs no privilege.
-const MYSQL_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname', 'port', \
-    'datadir', 'server_id', 'server_uuid', 'read_only', 'innodb_read_only', 'gtid_slave_pos', \
-    'group_replication_group_name')";
-const MYSQL_STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
-    ('wsrep_cluster_state_uuid', 'Slaves_running')";
-const PGSQL: &str = concat!(
-    "SELECT ",
-    pgsql_status!(started),
-    ", pg_catalog.pg_is_in_recovery() AS in_recovery"
-);
 const PGSQL_SUBSCRIBERS: &str = "SELECT DISTINCT datname FROM pg_catalog.pg_subscription \
     JOIN pg_catalog.pg_database d ON d.oid = subdbid";
 
@@ -41,8 +30,8 @@ pub enum Replication {
 /// A server's identity and replication role, as the server reports them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
-    /// A fingerprint that is equal only for the same server.
-    pub machine: String,
+    /// The server's part of its [`Machine`], which a restart of MySQL does not change.
+    pub server: u64,
     /// The Galera cluster or replication group.
     pub cluster: Option<String>,
     /// The server's role in replication.
@@ -58,9 +47,14 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Whether both are one server. Containers may differ in nothing but their `server_uuid`.
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
+        self.server == other.server && self.id == other.id
+    }
+
     /// Whether both are the same server, or members of the same cluster.
     pub fn is_peer_of(&self, other: &Self) -> bool {
-        self.machine == other.machine || self.cluster.is_some() && self.cluster == other.cluster
+        self.is_same_server(other) || self.cluster.is_some() && self.cluster == other.cluster
     }
 
     /// Whether this server replicates from `other` or from its cluster.
@@ -98,21 +92,19 @@ impl ProbeConnection {
     }
 
     async fn identify_pgsql(&mut self) -> Result<Identity, ConnectError> {
-        let state = self.query(PGSQL).await?;
+        let state = self.query(pgsql::IDENTITY).await?;
         let subscribers = self.query(PGSQL_SUBSCRIBERS).await?;
-        let system = self.query_if_allowed(pgsql::SYSTEM).await?;
-        let id =
-            system.and_then(|rows| Some(pgsql::State(rows.first()).system_identifier()?.into()));
+        let id = self.system_identifier().await?;
         let state = pgsql::State(state.first());
         let mut identity = Identity {
-            machine: state.started().unwrap_or_default().into(),
+            server: Machine::server_of([state.machine()]),
             id,
             subscribers: (subscribers.named())
                 .filter_map(|row| Some(row.get("datname")?.into()))
                 .collect(),
             ..Identity::default()
         };
-        if state.in_recovery() == Some(true) {
+        if state.is_standby() {
             (identity.replication, identity.is_read_only) = (Replication::Standby, true);
             identity.sources.extend(identity.id.clone());
         }
@@ -120,10 +112,24 @@ impl ProbeConnection {
     }
 
     async fn identify_mysql(&mut self) -> Result<Identity, ConnectError> {
-        let mut values = self.query(MYSQL_VARIABLES).await?;
-        values.rows.extend(self.query(MYSQL_STATUS).await?.rows);
+        let values = self.show(&[mysql::VARIABLES, mysql::STATUS]).await?;
         let channels = self.replica_status().await?.map(|(_, channels)| channels);
-        Ok(mysql_identity(&values, channels.as_ref()))
+        Ok(mysql_identity(values.first(), channels.as_ref()))
+    }
+
+    /// PostgreSQL's system identifier; `None` if the account may not read it.
+    pub(crate) async fn system_identifier(&mut self) -> Result<Option<String>, ConnectError> {
+        let answer = self.query_if_allowed(pgsql::SYSTEM).await?;
+        Ok(answer.and_then(|rows| Some(pgsql::State(rows.first()).system_identifier()?.into())))
+    }
+
+    /// Runs each of MySQL's `SHOW` `statements`, and returns all their values as one row.
+    pub async fn show(&mut self, statements: &[&str]) -> Result<QueryRows, ConnectError> {
+        let mut pairs = Vec::new();
+        for sql in statements {
+            pairs.extend(self.query(sql).await?.rows);
+        }
+        Ok(QueryRows::pivot(pairs))
     }
 
     /// The statement for MySQL's replica status, with its answer; `None` if the account may not
@@ -154,10 +160,7 @@ impl ProbeConnection {
     }
 
     /// Runs a query; `None` if the server rejects it.
-    pub(crate) async fn query_if_allowed(
-        &mut self,
-        sql: &str,
-    ) -> Result<Option<QueryRows>, ConnectError> {
+    async fn query_if_allowed(&mut self, sql: &str) -> Result<Option<QueryRows>, ConnectError> {
         match self.query(sql).await {
             Err(ConnectError::Server { .. }) => Ok(None),
             answer => answer.map(Some),
@@ -167,40 +170,35 @@ impl ProbeConnection {
 
 /// Builds the identity from a server's variables and status (`values`) and from its replica status
 /// (`channels`), which is `None` if the account may not read it.
-fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity {
-    let value = |name: &str| values.variable(name);
-    let is_read_only = value("read_only") != Some("OFF");
-    let applied = value("gtid_slave_pos");
-    let replication = match (channels, value("Slaves_running")) {
-        // Aurora's replicas share the writer's storage, and have no channel.
-        _ if value("innodb_read_only") == Some("ON") => Replication::Replica,
+fn mysql_identity(values: TextRow<'_>, channels: Option<&QueryRows>) -> Identity {
+    let state = mysql::State(values);
+    let applied = values.text("gtid_slave_pos");
+    let replication = match (channels, state.running_channels()) {
+        // Replicas on the writer's storage have no channel.
+        _ if state.is_storage_read_only() => Replication::Replica,
         (Some(channels), _) if channels.rows.is_empty() => Replication::Primary,
-        (None, Some("0")) if applied.is_none() && !is_read_only => Replication::Primary,
-        (None, None | Some("0")) => Replication::Unknown,
+        (None, Some(0)) if applied.is_none() && state.is_writable() => Replication::Primary,
+        (None, None | Some(0)) => Replication::Unknown,
         _ => Replication::Replica,
     };
     let mut sources = Vec::new();
     if replication != Replication::Primary {
         // A GTID names the server on which the transaction originated.
-        let gtids = applied.into_iter().flat_map(|list| list.split(','));
-        sources.extend(gtids.filter_map(|gtid| gtid.split('-').nth(1)));
+        let gtids = applied
+            .unwrap_or_default()
+            .split(',')
+            .filter_map(Gtid::parse);
+        sources.extend(gtids.map(|gtid| gtid.server_id.to_string()));
         let channels = channels.into_iter().flat_map(QueryRows::named);
-        sources.extend(channels.flat_map(|row| Channel(row).origins()));
+        sources.extend(channels.flat_map(|row| Channel(row).origins().map(String::from)));
     }
-    // Restored backups may share both ids, and containers their host name.
-    let machine = ["hostname", "port", "datadir", "server_id", "server_uuid"];
-    let cluster = value("wsrep_cluster_state_uuid").or(value("group_replication_group_name"));
     Identity {
-        machine: machine
-            .map(|name| value(name).unwrap_or_default())
-            .join(" "),
-        cluster: cluster.map(String::from),
+        server: Machine::server_of(state.machine()),
+        cluster: state.galera_cluster().or(state.group()).map(String::from),
         replication,
-        is_read_only,
-        id: value("server_uuid")
-            .or(value("server_id"))
-            .map(String::from),
-        sources: sources.into_iter().map(String::from).collect(),
+        is_read_only: !state.is_writable(),
+        id: (state.uuid().map(String::from)).or_else(|| Some(state.server_id()?.to_string())),
+        sources,
         subscribers: Vec::new(),
     }
 }

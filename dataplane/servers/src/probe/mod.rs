@@ -97,12 +97,16 @@ impl QueryRows {
         }
     }
 
-    /// A value of `SHOW VARIABLES` or `SHOW STATUS`, unless the value is empty.
-    pub fn variable(&self, name: &str) -> Option<&str> {
-        self.rows.iter().find_map(|row| match &row[..] {
-            [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
-            _ => None,
-        })
+    /// Turns rows of name and value, as SHOW returns them, into one row.
+    pub fn pivot(pairs: impl IntoIterator<Item = Vec<Option<String>>>) -> Self {
+        let pairs = (pairs.into_iter()).filter_map(|pair| <[_; 2]>::try_from(pair).ok());
+        let (columns, values) = pairs
+            .map(|[name, value]| (name.unwrap_or_default(), value))
+            .unzip();
+        Self {
+            columns,
+            rows: vec![values],
+        }
     }
 }
 

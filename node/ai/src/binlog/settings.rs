@@ -1,48 +1,48 @@
 //! Checks that a server's binary log shows every changed row, under GTIDs that other servers know.
 
-use std::collections::HashMap;
-
 use quorumsql_positions::mysql_status;
+use quorumsql_positions::status::Columns as _;
 use quorumsql_positions::status::gtids::Gtids;
+use quorumsql_positions::status::mysql::{self, State};
 use quorumsql_proto::binlog::Server;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', \
-    'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \
-    'wsrep_gtid_mode')";
+    'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'wsrep_on', 'wsrep_gtid_mode')";
 /// Reads the GTIDs with SELECT, because SHOW VARIABLES would truncate long values.
 const MARIADB_GTIDS: &str = concat!("SELECT ", mysql_status!(gtid_binlog_pos, gtid_slave_pos));
 const MYSQL_GTIDS: &str = concat!("SELECT ", mysql_status!(gtid_executed));
-const MARIADB_REPLICATION: &str = "SHOW GLOBAL STATUS LIKE 'Slaves_running'";
 
-/// A server's variables and status values, by lower-case name.
+/// A server's variables, and the state of its binary log.
 #[derive(Default)]
 pub(super) struct Settings {
     is_mariadb: bool,
-    values: HashMap<String, String>,
+    values: QueryRows,
     gtids: QueryRows,
+    log: QueryRows,
 }
 
 impl Settings {
     pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Self, ConnectError> {
         let mut settings = Self {
             is_mariadb: connection.is_mariadb(),
+            values: connection
+                .show(&[mysql::VARIABLES, mysql::STATUS, VARIABLES])
+                .await?,
             ..Self::default()
         };
-        settings.add_rows(connection.query(VARIABLES).await?);
         if !settings.is_on("log_bin") {
             return Ok(settings);
         }
         let gtids = if settings.is_mariadb {
-            settings.add_rows(connection.query(MARIADB_REPLICATION).await?);
             MARIADB_GTIDS
         } else {
             MYSQL_GTIDS
         };
         settings.gtids = connection.query(gtids).await?;
         // Without REPLICATION CLIENT, the binary log's filters stay unknown.
-        settings.add_columns(connection.log_status().await?.unwrap_or_default());
+        settings.log = connection.log_status().await?.unwrap_or_default();
         Ok(settings)
     }
 
@@ -51,7 +51,7 @@ impl Settings {
         let logged = gtids.last_logged().or(gtids.executed());
         Server {
             address,
-            server_id: self.value("server_id").parse().unwrap_or(0),
+            server_id: State(self.values.first()).server_id().unwrap_or(0),
             gtids: logged.unwrap_or_default().into(),
             replicated_gtids: gtids.replicated().unwrap_or_default().into(),
         }
@@ -60,8 +60,9 @@ impl Settings {
     /// The settings that the server needs and does not have.
     pub(super) fn lacks(&self, schema: Option<&str>) -> Vec<String> {
         let is_galera = self.is_on("wsrep_on");
-        let replicates = !matches!(self.value("slaves_running"), "" | "0");
-        let is_replica = is_galera || replicates || !matches!(self.value("read_only"), "" | "OFF");
+        let state = State(self.values.first());
+        let replicates = state.running_channels().is_some_and(|count| count > 0);
+        let is_replica = is_galera || replicates || !state.is_writable();
         let logs_replicated = self.is_on("log_slave_updates") || self.is_on("log_replica_updates");
         let needs = [
             ("log_bin", "ON", true),
@@ -86,37 +87,20 @@ impl Settings {
     }
 
     fn logs(&self, schema: &str) -> bool {
-        let lists = |name| self.value(name).split(',').any(|one| one == schema);
-        if self.value("binlog_do_db").is_empty() {
-            !lists("binlog_ignore_db")
-        } else {
-            lists("binlog_do_db")
+        let lists = |list: &str| list.split(',').any(|one| one == schema);
+        let log = self.log.first();
+        match log.text("binlog_do_db") {
+            Some(list) => lists(list),
+            None => !log.text("binlog_ignore_db").is_some_and(lists),
         }
     }
 
     fn value(&self, name: &str) -> &str {
-        self.values.get(name).map_or("", String::as_str)
+        self.values.first().get(name).unwrap_or_default()
     }
 
     fn is_on(&self, name: &str) -> bool {
         self.value(name) == "ON"
-    }
-
-    /// Adds an answer whose rows are pairs of a name and a value.
-    fn add_rows(&mut self, answer: QueryRows) {
-        for row in answer.rows {
-            if let [Some(name), Some(value)] = &row[..] {
-                self.values.insert(name.to_lowercase(), value.clone());
-            }
-        }
-    }
-
-    /// Adds an answer of one row, by column name.
-    fn add_columns(&mut self, answer: QueryRows) {
-        let values = answer.rows.into_iter().next().unwrap_or_default();
-        let names = answer.columns.iter().map(|name| name.to_lowercase());
-        self.values
-            .extend(names.zip(values.into_iter().map(Option::unwrap_or_default)));
     }
 }
 
@@ -161,11 +145,14 @@ mod tests {
             (true, "log_bin=ON binlog_ignore_db=shop", &[filter]),
         ] {
             let pairs = values.split(' ').filter_map(|pair| pair.split_once('='));
+            let pairs = pairs.chain([("read_only", "OFF")]);
+            let row = QueryRows::pivot(
+                pairs.map(|(name, value)| vec![Some(name.into()), Some(value.into())]),
+            );
             let settings = Settings {
                 is_mariadb,
-                values: pairs
-                    .map(|(name, value)| (name.into(), value.into()))
-                    .collect(),
+                values: row.clone(),
+                log: row,
                 ..Settings::default()
             };
             assert_eq!(settings.lacks(Some("shop")), expected, "{values}");

@@ -174,6 +174,7 @@ fn variables(facts: &SessionFacts<'_>) -> Vec<(&'static str, Value)> {
         ("character_set_server", text("utf8mb4")),
         ("collation_connection", text("utf8mb4_general_ci")),
         ("collation_server", text("utf8mb4_general_ci")),
+        ("datadir", text("")),
         (
             "gtid_executed",
             text(&facts.server.replication.gtid_executed()),

@@ -10,18 +10,23 @@ use std::time::Instant;
 use quorumsql_config::ServerAddress;
 use quorumsql_replication::pgsql::{Pgsql, standby_name};
 use quorumsql_replication::{Connection, ExecutorError, Row, pg_hba_grants, pg_hba_line};
+use quorumsql_topology::pgsql_status;
 use quorumsql_topology::promotion::{Harm, Obstacle};
+use quorumsql_topology::status::pgsql::State;
 use quorumsql_wire::sql::quote::pgsql_string;
 
 use self::hba::{Admission, MAX_RULES, Purpose, RULES, ServerLogin, Transport};
 use crate::parity::{Scope, Settings};
 use crate::profile::{Database, Epoch, Pair, Profile, Profiled};
 
-const STATE: &str = "SELECT session_user AS role, pg_is_in_recovery() AS in_recovery, \
+const STATE: &str = concat!(
+    "SELECT in_recovery, session_user AS role, \
     current_setting('ssl') AS ssl, host(inet_server_addr()) AS address, \
     pg_conf_load_time() AS loaded, \
     abs(extract(epoch FROM now() - pg_postmaster_start_time()))::int AS uptime, \
-    has_function_privilege('pg_hba_file_rules()', 'EXECUTE') AS sees_rules";
+    has_function_privilege('pg_hba_file_rules()', 'EXECUTE') AS sees_rules",
+    pgsql_status!(from)
+);
 
 /// The settings that a standby needs at least as high as its primary. Otherwise its replay stops
 /// (`CheckRequiredParameterValues` in `xlog.c`).
@@ -124,7 +129,7 @@ impl Profiled for Pgsql {
             .map(|hash| first_hash.unwrap_or(hash).into());
         let facts = Facts {
             role: state.text("role").into(),
-            is_standby: state.is_on("in_recovery"),
+            is_standby: State(&state).is_standby(),
             offers_tls: state.is_on("ssl"),
             address: state.text("address").parse().ok(),
             limits: limits(&mut self.connection).await?,

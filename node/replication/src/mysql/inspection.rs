@@ -44,10 +44,8 @@ impl Variables {
         matches!(self.origins.text(name), "SQL" | "DYNAMIC")
     }
 
-    /// Compares with `OFF`, because later versions of MariaDB have several values of `read_only`
-    /// that mean on.
     pub(super) fn is_writable(&self) -> bool {
-        self.values.text("read_only") == "OFF"
+        status::State(&self.values).is_writable()
     }
 
     /// Whether the replica's semi-sync flag is on, and SQL has set it since the process started.
@@ -272,7 +270,8 @@ fn inspection(
     channel: Option<&Channel>,
     positions: Positions,
 ) -> Inspection {
-    let is_writable = variables.is_writable();
+    let state = status::State(&variables.values);
+    let is_writable = state.is_writable();
     let is_new = variables.values.text(TIMEOUT) != FOR_EVER || !variables.is_set_by_sql(TIMEOUT);
     // Earlier releases of MariaDB 10.11 also drop commits if they start with the replica's flag.
     let has_started_as_replica = status.0.text("rpl_status") != "AUTH_MASTER"
@@ -292,8 +291,8 @@ fn inspection(
         history: positions.history,
         received: positions.received,
         errant: None,
-        origin: (variables.values.number("server_id").ok()).filter(|_| dialect == Dialect::Mariadb),
-        uuid: variables.values.get("server_uuid").map(String::from),
+        origin: (state.server_id().map(u64::from)).filter(|_| dialect == Dialect::Mariadb),
+        uuid: state.uuid().map(String::from),
         backlog,
         hold: None,
         replay_wait: channel.and_then(Channel::replay_wait),

@@ -63,15 +63,11 @@ impl Pgsql {
     pub(super) async fn progress(&mut self) -> Result<Progress, ExecutorError> {
         let row = self.connection.row(POSITIONS).await?;
         let state = State(&row);
-        let in_recovery = state.in_recovery() == Some(true);
-        let applied = if in_recovery {
-            state.replayed()
-        } else {
-            state.lsn()
-        };
-        let applied = applied.ok_or_else(|| ExecutorError::MissingValue("applied".into()))?;
+        let applied = state
+            .applied()
+            .ok_or_else(|| ExecutorError::MissingValue("applied".into()))?;
         Ok(Progress {
-            in_recovery,
+            in_recovery: state.is_standby(),
             applied,
             received: state.wal_end().unwrap_or(applied),
         })
@@ -85,7 +81,7 @@ impl Pgsql {
         let (state, mut progress) = loop {
             let state = self.connection.row(STATE).await?;
             let progress = self.progress().await?;
-            if progress.in_recovery == state.is_on("in_recovery") {
+            if progress.in_recovery == State(&state).is_standby() {
                 break (state, progress);
             }
         };

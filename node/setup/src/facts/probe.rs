@@ -5,6 +5,7 @@ use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
 use quorumsql_runtime::Effective;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbedServer, QueryRows};
+use quorumsql_topology::{mysql_status, pgsql_status};
 
 use crate::facts::account::Account;
 use crate::facts::group::Server;
@@ -13,9 +14,8 @@ pub(crate) const PGSQL_HAS_ROLE: &str =
     "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
 
 /// Reads that follow the query rules, and whose answers depend on no setting of the session.
-const MYSQL_IDENTITY: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
-const PGSQL_IDENTITY: &str =
-    "SELECT to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYYMMDDHH24MISSUS')";
+const MYSQL_IDENTITY: &str = concat!("SELECT ", mysql_status!(machine));
+const PGSQL_IDENTITY: &str = concat!("SELECT ", pgsql_status!(machine));
 
 /// The address and the TLS with which the pools would reach `server`.
 pub(crate) fn probed(protocol: Protocol, server: &Server, effective: &Effective) -> ProbedServer {
@@ -56,5 +56,6 @@ pub(crate) async fn identity(
         Protocol::Mysql => MYSQL_IDENTITY,
         Protocol::Pgsql => PGSQL_IDENTITY,
     };
-    Ok(column(Ok(connection.query(sql).await?)).concat())
+    let rows = connection.query(sql).await?.rows;
+    Ok(Vec::from_iter(rows.into_iter().flatten().flatten()).join(" "))
 }

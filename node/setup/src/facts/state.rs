@@ -3,7 +3,8 @@
 use quorumsql_config::Protocol;
 use quorumsql_runtime::RoleCheck;
 use quorumsql_servers::consistency::read_report;
-use quorumsql_servers::probe::ProbeConnection;
+use quorumsql_servers::probe::{ProbeConnection, QueryRows};
+use quorumsql_topology::status::{Columns as _, mysql};
 use quorumsql_topology::{CheckType, ServerFacts};
 use tokio::time::Instant;
 
@@ -15,9 +16,9 @@ use crate::facts::probe::identity;
 /// Each statement returns names and values. If the server refuses a statement, only that
 /// statement's values are missing.
 const MYSQL_VALUES: &[&str] = &[
-    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('port', 'wsrep_on', 'wsrep_provider', \
-     'group_replication_group_name', 'max_connections', 'innodb_read_only', 'aurora_version', \
-     'partial_revokes', 'max_execution_time', 'max_statement_time', 'version')",
+    mysql::VARIABLES,
+    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'wsrep_provider', 'max_connections', \
+     'aurora_version', 'partial_revokes', 'max_execution_time', 'max_statement_time', 'version')",
     "SHOW GLOBAL STATUS WHERE Variable_name = 'Slaves_connected'",
 ];
 /// Managed services reserve connections in settings of their own, such as
@@ -35,11 +36,6 @@ const PGSQL_VALUES: &[&str] = &[
     "SELECT name, reset_val FROM pg_catalog.pg_settings WHERE name IN ('hot_standby_feedback', \
      'max_standby_streaming_delay', 'statement_timeout', 'transaction_timeout')",
     "SELECT 'Slaves_connected', count(*) FROM pg_catalog.pg_stat_replication",
-    "SELECT 'aurora_version', proname FROM pg_catalog.pg_proc \
-     WHERE proname IN ('aurora_version', 'aurora_replica_status', 'aurora_db_instance_identifier') \
-     AND proowner IN (SELECT oid FROM pg_catalog.pg_roles WHERE rolsuper) \
-     UNION ALL SELECT 'aurora_version', 'rds.extensions' \
-     WHERE pg_catalog.current_setting('rds.extensions', true) LIKE '%aurora_stat_utils%'",
 ];
 
 pub(crate) const FEEDBACK: &str = "hot_standby_feedback";
@@ -78,25 +74,20 @@ impl StateReader<'_> {
         for sql in statements {
             pairs.extend(connection.query(sql).await.unwrap_or_default().rows);
         }
-        let value = |name: &str| {
-            let pair = pairs.iter().find_map(|pair| match &pair[..] {
-                [Some(known), Some(value)] if known == name => Some(value.as_str()),
-                _ => None,
-            });
-            pair.unwrap_or("")
-        };
-        let number = |name: &str| value(name).parse::<u32>().ok();
+        let values = QueryRows::pivot(pairs);
+        let values = values.first();
+        let state = mysql::State(values);
+        let value = |name: &str| values.get(name).unwrap_or_default();
+        let number = |name: &str| values.number::<u32>(name);
         let has_galera =
             !["", "none"].contains(&value("wsrep_provider")) && value("wsrep_on") != "OFF";
         let kind = match self.group.kind {
             Kind::Unknown if has_galera => Kind::Galera,
-            Kind::Unknown if !value("group_replication_group_name").is_empty() => {
-                Kind::GroupReplication
-            }
+            Kind::Unknown if state.group().is_some() => Kind::GroupReplication,
             Kind::Unknown => Kind::Replication,
             configured => configured,
         };
-        let is_storage_read_only = value("innodb_read_only") == "ON";
+        let is_storage_read_only = state.is_storage_read_only();
         let check = match kind {
             Kind::Galera => RoleCheck::Galera,
             Kind::GroupReplication => RoleCheck::Group,
@@ -122,7 +113,7 @@ impl StateReader<'_> {
                 .collect(),
             shares_storage: match protocol {
                 Protocol::Mysql => is_storage_read_only && !has_source || is_aurora && is_writable,
-                Protocol::Pgsql => is_aurora,
+                Protocol::Pgsql => facts.is_some_and(ServerFacts::has_shared_storage),
             },
             address: value("address").parse().ok(),
             standbys: value("standbys")

@@ -217,7 +217,7 @@ fn replicates(
         .facts?
         .sources()?
         .iter()
-        .any(|source| source.receiving && source.applying);
+        .any(crate::ReplicationSource::is_running);
     let from_reader = draft
         .servers
         .iter()

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use quorumsql_ai_sql::connection::{Connection, Family};
 use quorumsql_ai_sql::raw::Cell;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_positions::status::gtids::Gtids;
+use quorumsql_positions::status::{Columns as _, mysql, pgsql};
 use quorumsql_positions::{Gtid, Position, mysql_status, pgsql_status};
 
 use super::{History, Machine, Origin, Role};
@@ -13,22 +15,27 @@ use crate::hash::digest;
 /// With more origins than this, a server's history counts as unknown.
 const MAX_ORIGINS: usize = 256;
 
-const MYSQL_SERVER: &str = concat!(mysql_status!(machine), ", @@global.read_only");
-const MYSQL_RUN: &str = mysql_status!(run);
+const MYSQL_SERVER: &str = concat!("SELECT ", mysql_status!(machine), ", @@global.read_only");
+const MYSQL_STATE: &str = mysql_status!(run, gtid_executed);
+const MARIADB_STATE: &str = mysql_status!(run, gtid_binlog_state, gtid_slave_pos);
 
-const PGSQL_SERVER: &str = concat!(pgsql_status!(machine), ", standby");
-/// The postmaster outlives the crash of a backend, which may lose commits and resets the
-/// statistics. Before version 15, reading statistics waits for their collector.
-const PGSQL_STATE: &str = "
-CASE WHEN pg_catalog.current_setting('server_version_num')::int >= 150000
-  THEN (SELECT extract(epoch FROM stats_reset) FROM pg_catalog.pg_stat_archiver) END,
-(SELECT system_identifier FROM pg_catalog.pg_control_system()),
-CASE WHEN standby THEN pg_catalog.pg_last_wal_replay_lsn()
-  ELSE pg_catalog.pg_current_wal_flush_lsn() END - '0/0',
-extract(epoch FROM CASE WHEN standby THEN pg_catalog.pg_last_xact_replay_timestamp()
-  ELSE pg_catalog.now() END)::bigint,
-(SELECT pg_catalog.pg_last_wal_receive_lsn() <= pg_catalog.pg_last_wal_replay_lsn()
-  FROM pg_catalog.pg_stat_wal_receiver)";
+/// Also reads when the statistics were reset, because the postmaster outlives the crash of a
+/// backend, which may lose commits. Before version 15, reading statistics waits for their collector.
+const PGSQL_FULL: &str = concat!(
+    "SELECT in_recovery, ",
+    pgsql_status!(machine, system_identifier, flushed_lsn, replayed),
+    ", r.pid, CASE WHEN pg_catalog.current_setting('server_version_num')::int >= 150000 \
+    THEN (SELECT extract(epoch FROM stats_reset) FROM pg_catalog.pg_stat_archiver) END, \
+    extract(epoch FROM CASE WHEN in_recovery THEN pg_catalog.pg_last_xact_replay_timestamp() \
+    ELSE pg_catalog.now() END)::bigint",
+    pgsql_status!(from),
+    pgsql_status!(join_receiver)
+);
+
+/// The names of the columns, which a page does not have. [`Question::Identity`] gets the first ones.
+const MYSQL_NAMES: &str = "hostname port datadir server_id read_only run gtid_set";
+const MARIADB_NAMES: &str = "hostname port datadir server_id read_only run logged replicated";
+const PGSQL_NAMES: &str = "in_recovery machine system_identifier lsn replayed pid reset commit_s";
 
 /// How much a server is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -46,69 +53,70 @@ impl Question {
         connection: &mut Connection,
     ) -> Result<(Machine, String), ToolError> {
         let family = connection.family();
-        let sql = match (family, self) {
+        let (sql, names) = match (family, self) {
             // The demo's database is one machine.
             (Family::Sqlite, _) => return Ok((Machine::default(), String::new())),
-            (Family::Mysql, Self::Full) => {
-                format!("SELECT {MYSQL_SERVER}, {MYSQL_RUN}, @@global.gtid_executed")
+            (Family::Mysql, Self::Full) => (format!("{MYSQL_SERVER}, {MYSQL_STATE}"), MYSQL_NAMES),
+            (Family::Mariadb, Self::Full) => {
+                (format!("{MYSQL_SERVER}, {MARIADB_STATE}"), MARIADB_NAMES)
             }
-            (Family::Mariadb, Self::Full) => format!(
-                "SELECT {MYSQL_SERVER}, {MYSQL_RUN}, \
-                 CONCAT(@@global.gtid_binlog_state, ',', @@global.gtid_slave_pos)"
-            ),
-            (Family::Mysql | Family::Mariadb, Self::Identity) => format!("SELECT {MYSQL_SERVER}"),
-            (Family::Pgsql, Self::Full) => format!(
-                "SELECT {PGSQL_SERVER}, {PGSQL_STATE} FROM pg_catalog.pg_is_in_recovery() standby"
-            ),
-            (Family::Pgsql, Self::Identity) => {
-                format!("SELECT {PGSQL_SERVER} FROM pg_catalog.pg_is_in_recovery() standby")
-            }
+            (Family::Mysql | Family::Mariadb, Self::Identity) => (MYSQL_SERVER.into(), MYSQL_NAMES),
+            (Family::Pgsql, Self::Full) => (PGSQL_FULL.into(), PGSQL_NAMES),
+            (Family::Pgsql, Self::Identity) => (pgsql::IDENTITY.into(), PGSQL_NAMES),
         };
         let text = |cell: Cell| match cell {
             Cell::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Cell::Null | Cell::TooLarge => String::new(),
         };
         let cells = connection.page(&sql).await?.rows.into_iter().flatten();
-        let mut cells = cells.map(text);
-        let row: [String; 7] = std::array::from_fn(|_| cells.next().unwrap_or_default());
+        let values = Vec::from_iter(cells.map(text));
+        let row = Vec::from_iter(names.split(' ').zip(values.iter().map(String::as_str)));
+        let row = &row[..];
         Ok(match family {
-            Family::Pgsql => (self.of_pgsql(row.clone()), row[0].clone()),
-            _ => (self.of_mysql(row.clone()), row[..4].join("\t")),
+            Family::Pgsql => (self.of_pgsql(row), pgsql::State(row).machine().into()),
+            _ => (self.of_mysql(row), mysql::State(row).machine().join("\t")),
         })
     }
 
-    pub(super) fn of_mysql(self, row: [String; 7]) -> Machine {
-        let [host, port, directory, server_id, read_only, run, gtids] = row;
+    pub(super) fn of_mysql(self, row: &[(&str, &str)]) -> Machine {
+        let state = mysql::State(row);
+        let gtids = Gtids(row);
+        let lists = [gtids.executed(), gtids.logged(), gtids.replicated()];
+        let gtids = lists.map(Option::unwrap_or_default).join(",");
         Machine {
-            server: hash(&[&host, &port, &directory, &server_id]),
-            run: hash(&[&run]),
-            server_id: server_id.parse().unwrap_or(0),
-            role: match read_only.as_str() {
-                "0" | "OFF" => Role::Primary,
-                _ => Role::Replica,
+            server: hash(&state.machine()),
+            run: hash(&[row.text("run").unwrap_or_default()]),
+            server_id: state.server_id().unwrap_or(0),
+            role: if state.is_writable() {
+                Role::Primary
+            } else {
+                Role::Replica
             },
             history: (counts(&gtids).filter(|_| self == Self::Full))
                 .map_or(History::Unknown, History::Gtids),
         }
     }
 
-    pub(super) fn of_pgsql(self, row: [String; 7]) -> Machine {
-        let [started, standby, reset, system, lsn, commit_s, is_current] = row;
+    pub(super) fn of_pgsql(self, row: &[(&str, &str)]) -> Machine {
+        let state = pgsql::State(row);
+        let received = state.lsn().filter(|_| state.has_receiver());
         Machine {
-            server: hash(&[&started]),
-            run: hash(&[&reset]),
+            server: hash(&[state.machine()]),
+            run: hash(&[row.text("reset").unwrap_or_default()]),
             server_id: 0,
-            role: match (standby.as_str(), is_current.as_str()) {
-                ("f", _) => Role::Primary,
-                (_, "t") => Role::Current,
-                (_, "") if self == Self::Full => Role::Detached,
+            role: match received.zip(state.replayed()) {
+                _ if state.in_recovery() == Some(false) => Role::Primary,
+                Some((received, replayed)) if received <= replayed => Role::Current,
+                None if self == Self::Full => Role::Detached,
                 _ => Role::Replica,
             },
-            history: lsn.parse().map_or(History::Unknown, |lsn| History::Wal {
-                system,
-                lsn,
-                commit_s: commit_s.parse().ok(),
-            }),
+            history: state
+                .applied()
+                .map_or(History::Unknown, |lsn| History::Wal {
+                    system: state.system_identifier().unwrap_or_default().into(),
+                    lsn,
+                    commit_s: row.number("commit_s"),
+                }),
         }
     }
 }

@@ -4,13 +4,25 @@ use super::question::Question;
 use super::*;
 
 fn mysql(host: &str, run: &str, read_only: &str, gtids: &str) -> Machine {
-    Question::Full.of_mysql([host, "3306", "/d", "1", read_only, run, gtids].map(Into::into))
+    Question::Full.of_mysql(&[
+        ("hostname", host),
+        ("run", run),
+        ("read_only", read_only),
+        ("logged", gtids),
+    ])
 }
 
-/// `state` is `primary`, or a standby's answer to whether it is current.
+/// `state` is `primary`, or whether a standby is current; empty for one without a receiver.
 fn pgsql(started: &str, state: &str, lsn: &str, commit_s: &str) -> Machine {
-    let standby = if state == "primary" { "f" } else { "t" };
-    Question::Full.of_pgsql([started, standby, "", "7", lsn, commit_s, state].map(Into::into))
+    let lsn = format!("0/{lsn}");
+    Question::Full.of_pgsql(&[
+        ("machine", started),
+        ("in_recovery", if state == "primary" { "f" } else { "t" }),
+        ("pid", if state.is_empty() { "" } else { "1" }),
+        ("lsn", if state == "f" { "1/0" } else { &lsn }),
+        ("replayed", &lsn),
+        ("commit_s", commit_s),
+    ])
 }
 
 #[test]

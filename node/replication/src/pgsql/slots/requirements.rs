@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use quorumsql_topology::pgsql_status;
 use quorumsql_topology::promotion::{Lack, Remedy, Slot, SlotKind, Slots, UsedSlot};
+use quorumsql_topology::status::pgsql::State;
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{PARAMETERS, SLOT_NAME, SYNC, Settings, read};
@@ -13,7 +15,10 @@ use crate::error::ExecutorError;
 use crate::lack::{advisory, blocking};
 use crate::server::Login;
 
-const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, session_user AS role";
+const STATE: &str = concat!(
+    "SELECT in_recovery, session_user AS role",
+    pgsql_status!(from)
+);
 
 /// Any role may run these statements.
 pub(in crate::pgsql) async fn lacks(
@@ -23,7 +28,7 @@ pub(in crate::pgsql) async fn lacks(
     let (slots, settings) = read(connection, login, &BTreeSet::new()).await?;
     let state = connection.row(STATE).await?;
     let role = pgsql_identifier(state.text("role"));
-    Ok(judge(&slots, &settings, state.is_on("in_recovery"), &role))
+    Ok(judge(&slots, &settings, State(&state).is_standby(), &role))
 }
 
 /// The remedy is not a `Setting`, which `ctl setup` would put into a script: a limit can invalidate

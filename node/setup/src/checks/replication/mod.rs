@@ -5,7 +5,8 @@ use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{Topology, TopologyServer};
 use quorumsql_topology::proof::{self, Doubt};
 use quorumsql_topology::{
-    MemberState, ReplicationSource, ServerFacts, common_source, is_same_machine, is_source,
+    DONOR, MemberState, ReplicationSource, SYNCED, ServerFacts, common_source, is_same_machine,
+    is_source,
 };
 
 use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
@@ -15,9 +16,6 @@ use crate::facts::tables::prefix;
 
 /// The lag, in seconds, above which a replica gets a warning.
 const MAX_LAG: u64 = 10;
-/// Values of `wsrep_local_state`.
-const GALERA_DONOR: u8 = 2;
-const GALERA_SYNCED: u8 = 4;
 
 /// The `check_type` that declares shared storage.
 pub(crate) const SHARED_STORAGE: &str = "innodb_read_only";
@@ -379,10 +377,7 @@ impl<'a> Judge<'a> {
                 "Make it a replica of the primary, or leave it out.",
             );
         }
-        if let Some(stopped) = sources
-            .iter()
-            .find(|source| !source.receiving || !source.applying)
-        {
+        if let Some(stopped) = sources.iter().find(|source| !source.is_running()) {
             let what = if stopped.receiving {
                 "applies"
             } else {
@@ -438,9 +433,7 @@ impl<'a> Judge<'a> {
         for member in &seen {
             let (is_in_service, may_write, size) = match member.facts {
                 ServerFacts::Galera(facts) => (
-                    facts.primary
-                        && facts.ready
-                        && [GALERA_DONOR, GALERA_SYNCED].contains(&facts.local_state),
+                    facts.primary && facts.ready && [DONOR, SYNCED].contains(&facts.local_state),
                     !facts.read_only,
                     facts.cluster_size as usize,
                 ),

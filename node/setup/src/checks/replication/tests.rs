@@ -42,7 +42,7 @@ fn galera(cluster: &str) -> State {
         cluster_uuid: Some(cluster.into()),
         primary: true,
         ready: true,
-        local_state: GALERA_SYNCED,
+        local_state: SYNCED,
         cluster_size: 2,
         ..GaleraFacts::default()
     };
