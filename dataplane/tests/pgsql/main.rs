@@ -10,6 +10,7 @@ mod catalog_reads;
 mod copy;
 mod crash;
 mod custom;
+mod deferred;
 mod digests;
 mod dynamic_sql;
 mod equal_statements;

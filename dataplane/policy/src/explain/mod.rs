@@ -173,7 +173,11 @@ pub fn explain(
             steps.extend(actions::attempts(&run, &side.variables));
             steps.extend(run.mirror.as_deref().map(mirror::step));
             let reads_table = facts.class == StatementClass::Read && facts.names_table;
-            if query.protocol == Protocol::Pgsql && reads_table {
+            let is_write = matches!(
+                facts.class,
+                StatementClass::Write | StatementClass::LockingRead
+            );
+            if query.protocol == Protocol::Pgsql && (reads_table || is_write) {
                 let sql = rewritten.as_deref().unwrap_or(query.sql.as_bytes());
                 steps.push(reuse::step(side, experience, &session, (sql, &facts), &run));
             }

@@ -1,15 +1,15 @@
-//! The plan step of EXPLAIN RULES: whether a PostgreSQL read reuses its plan.
+//! The plan step of EXPLAIN RULES: whether a PostgreSQL statement reuses its plan.
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{ProtocolConfig, UserSharing};
-use quorumsql_servers::backend::pgsql::reuse::{MIN_USES, Obstacle, Proved};
+use quorumsql_servers::backend::pgsql::reuse::{MIN_USES, Obstacle};
 use quorumsql_servers::sharing::Key;
-use quorumsql_wire::sql::StatementFacts;
+use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::{Experience, ExplainStep, NewSession};
 use crate::pipeline::Run;
 
-/// The step for a read of a table. `sql` is the text after any rewrite.
+/// The step for a read or write of a table. `sql` is the text after any rewrite.
 pub(super) fn step(
     side: &ProtocolConfig,
     experience: Experience<'_>,
@@ -44,30 +44,24 @@ pub(super) fn step(
         return skipped(&obstacle.to_string());
     }
     let uses = threshold.get().min(MIN_USES);
-    let eligible = |detail: String, what: &str, proved| {
-        let place = match proved {
-            Proved::Everywhere => "also in transactions",
-            Proved::OutsideTransactions => "outside transactions",
-        };
-        let effect =
-            format!("{what} on each connection that runs it {uses} times a second, {place}");
+    let eligible = |detail: String, what: &str| {
+        let effect = format!("{what} on each connection that runs it {uses} times a second");
         ExplainStep::new("plan", "eligible", detail, effect)
     };
     let of_text = "a text that repeats exactly reuses its plan";
     match [true, false].map(|has_keys| experience.plans.of(facts.digest, has_keys)) {
-        [Some(Ok(proved)), _] => eligible(
+        [Some(Ok(())), _] if facts.class == StatementClass::Write => eligible(
+            "it inserts one row, or selects rows by a unique key".into(),
+            "all values reuse one plan",
+        ),
+        [Some(Ok(())), _] => eligible(
             "the server's plan selects rows by unique keys".into(),
             "all values reuse one plan",
-            proved,
         ),
-        [Some(Err(obstacle)), Some(Ok(proved))] => eligible(
-            format!("its values share no plan: {obstacle}"),
-            of_text,
-            proved,
-        ),
-        [None, Some(Ok(proved))] => {
-            eligible("the server's plan is safe to keep".into(), of_text, proved)
+        [Some(Err(obstacle)), Some(Ok(()))] => {
+            eligible(format!("its values share no plan: {obstacle}"), of_text)
         }
+        [None, Some(Ok(()))] => eligible("the server's plan is safe to keep".into(), of_text),
         [Some(Err(obstacle)), _] | [None, Some(Err(obstacle))] => skipped(&obstacle.to_string()),
         [None, None] => skipped(&format!(
             "no connection of this node has run it {uses} times in a second lately; runs do not count \

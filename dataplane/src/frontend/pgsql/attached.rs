@@ -205,6 +205,12 @@ impl AttachedServer {
             && self.request.has_retry(failure)
     }
 
+    /// Sends the deferred commands in front of the client's messages, which must follow.
+    #[inline]
+    pub(crate) fn send_deferred(&mut self) {
+        self.transaction.deferred.send(&mut self.conn);
+    }
+
     /// Whether the server may commit something while the request runs.
     pub(crate) fn may_commit(&self) -> bool {
         let commits = self.request.commits(self.exchange.is_copying());

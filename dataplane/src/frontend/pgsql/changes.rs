@@ -1,12 +1,14 @@
 //! The changes of a server's open transaction, which its end undoes or makes permanent.
 
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::pgsql::reuse::CheckedTables;
 use quorumsql_servers::backend::pgsql::settings::{DATE_STYLE, Settings};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::sharing::{CodeEffects, may_add_code};
 use quorumsql_wire::sql::{Definition, Effects, SessionChange, StatementClass, Transaction};
 
 use super::acquire::unread::MAX_UNREAD;
+use super::deferred::DeferredCommands;
 use crate::session::parts::TransactionSlot;
 
 #[derive(Default)]
@@ -18,6 +20,17 @@ pub(crate) struct TransactionChanges {
     /// The transaction has written or taken row or advisory locks, or may have.
     pub(crate) has_locks: bool,
     pub(crate) slot: TransactionSlot,
+    pub(crate) deferred: DeferredCommands,
+    pub(crate) checked: CheckedTables,
+}
+
+impl TransactionChanges {
+    /// Notes the end of the transaction, or a `ROLLBACK TO`. Another transaction may follow in the
+    /// same request.
+    pub(crate) fn forget_locks_and_savepoints(&mut self) {
+        self.checked.clear();
+        self.deferred.forget_savepoints();
+    }
 }
 
 #[derive(Default)]
@@ -36,6 +49,8 @@ pub(crate) struct ChangedSettings {
     /// Some setting may have a value for this transaction only. This includes custom settings and
     /// those set by a function.
     may_have_local: bool,
+    /// The BEGIN has asked for more than READ COMMITTED.
+    has_raised_isolation: bool,
 }
 
 impl ChangedSettings {
@@ -51,6 +66,10 @@ impl ChangedSettings {
     #[inline]
     pub(crate) fn may_have_local(&self) -> bool {
         self.may_have_local
+    }
+
+    pub(crate) fn has_raised_isolation(&self) -> bool {
+        self.has_raised_isolation
     }
 
     #[inline]
@@ -72,10 +91,11 @@ impl ChangedSettings {
     #[inline]
     pub(crate) fn note_text(&mut self, text: &KnownStatement, judgement: Option<&CodeEffects>) {
         let calls = text.effects.contains(Effects::CALLS_UNKNOWN);
+        let only_begins = text.begins() && text.statements == 1;
         self.may_have_local |= judgement
             .map_or(calls, |code| code.sets_locally || code.may_leave_state())
-            || text.effects.contains(Effects::TRANSACTION_SETTING)
-            || text.begins() && raises_isolation(text);
+            || text.effects.contains(Effects::TRANSACTION_SETTING) && !only_begins;
+        self.has_raised_isolation |= text.begins() && raises_isolation(text);
     }
 
     /// Notes the changes of a text that is sent now.

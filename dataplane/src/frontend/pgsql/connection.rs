@@ -171,6 +171,22 @@ impl Connection {
         });
     }
 
+    /// Sends a statement without rows in `portal`, and no Sync. If the statement fails, the server
+    /// skips all messages up to the next Sync, even a Query.
+    pub(crate) fn send_command(&mut self, sql: &str, portal: &[u8], on_success: OnSuccess) {
+        let name = ServerName::of(next_id());
+        self.write(|out| {
+            frontend::parse(out, &name, sql.as_bytes(), b"");
+            frontend::bind(out, portal, &name, &[0; 6]);
+            frontend::execute(out, portal, 0);
+            frontend::close(out, Target::Portal, portal);
+            frontend::close(out, Target::Statement, &name);
+        });
+        for effect in [OnSuccess::Nothing, on_success] {
+            (self.due).push(PendingResponse::own(Expects::Command, effect));
+        }
+    }
+
     /// Sends internal commands, which must yield exactly one ReadyForQuery. The client does not see
     /// their answer.
     #[cold]

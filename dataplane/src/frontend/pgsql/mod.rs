@@ -26,6 +26,7 @@ mod attached;
 mod changes;
 mod client;
 mod connection;
+mod deferred;
 mod exchange;
 mod failure;
 mod input;

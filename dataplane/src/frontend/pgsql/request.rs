@@ -14,6 +14,7 @@ use quorumsql_policy::pipeline::Run;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::StatementTimer;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::backend::pgsql::reuse::PlannedChange;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pins::PinSet;
 use quorumsql_servers::pool::pipelining::PlainRead;
@@ -205,6 +206,8 @@ pub(crate) struct Request {
 
     /// The batch's statement whose rules were evaluated last.
     pub(crate) evaluated: Option<Rc<StatementText>>,
+    /// Set while a kept plan runs an `UPDATE` or `DELETE`.
+    pub(crate) planned_change: Option<Box<PlannedChange>>,
     /// The time limit of the last Execute, until the next statement is sent.
     pub(crate) last_limit: Option<Duration>,
     /// `DISCARD SEQUENCES` has been sent within the batch.

@@ -4,6 +4,7 @@
 //! Only this module knows all steps. [`events`] takes the session's events and waits to them, and
 //! [`messages`] the client's messages.
 
+mod defer;
 mod events;
 mod messages;
 
@@ -22,6 +23,7 @@ use super::acquire::giving_way::{learn_settings, pass_held_connection, pass_read
 use super::answer::relay::{Forwarded, Relay, Relayed};
 use super::answer::writer_proof::must_hold_answer;
 use super::attached::{is_between_transactions, required};
+use super::deferred::command::Deferrable;
 use super::input::Passing;
 use super::input::messages::MessageStep;
 use super::phase::{Phase, Stop};
@@ -65,12 +67,20 @@ impl PgsqlSession {
             return Break(self.stop(config, request, stop));
         }
         self.correct_welcome();
+        if self.transaction.is_deferred() {
+            self.attach_begin(config, &request);
+        }
         let mut sending = self.sending();
         if sending.has_open_batch() {
             sending.send_in_batch(request);
-        } else {
-            sending.send(config, request);
+            return Continue(());
         }
+        let deferrable = Deferrable::find(sending.server, &request, source);
+        sending.send(config, request);
+        if let Some(deferrable) = deferrable {
+            return Break(self.defer(config, deferrable, header));
+        }
+        sending.server.send_deferred();
         Continue(())
     }
 

@@ -13,6 +13,7 @@ use quorumsql_servers::backend::pgsql::settings::{Parameters, Settings};
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
+use super::deferred::pause::Pauses;
 use super::observe::mirror::PgsqlCopy;
 use super::plan::names::NamesInUse;
 use crate::logins::{Account, Secret};
@@ -56,6 +57,7 @@ pub(crate) struct PgsqlWorker {
     pub(crate) plan_budget: RefCell<Budget>,
     pub(crate) writes: RefCell<Writes>,
     pub(crate) names: NamesInUse,
+    pub(crate) pauses: Pauses,
     pub(crate) mirror: Mirror<PgsqlCopy>,
 }
 

@@ -80,6 +80,24 @@ impl DeferredBegin {
         }))
     }
 
+    /// A BEGIN that already has its connection, on this `route`.
+    pub(crate) fn on_route(
+        (sql, facts): (&str, &Rc<KnownStatement>),
+        route: Route,
+        multiplex: Option<Multiplex>,
+    ) -> Box<Self> {
+        Box::new(Self {
+            sql: sql.into(),
+            facts: Rc::clone(facts).kept(),
+            route: route.without_rerun(),
+            on_held: false,
+            multiplex,
+            delay: 0,
+            ticket: None,
+            has_failed: false,
+        })
+    }
+
     /// Takes the route from a plan of the BEGIN under a newer configuration.
     pub(crate) fn reroute(&mut self, run: &Run) {
         self.route = Route::planned(run).without_rerun();
@@ -111,6 +129,10 @@ impl DeferredBegin {
         admission.follow_begin(self.ticket.as_deref().filter(|_| !only_ends), runs);
     }
 
+    pub(crate) fn route(&self) -> Route {
+        self.route
+    }
+
     pub(crate) fn sql(&self) -> &str {
         &self.sql
     }
@@ -138,7 +160,7 @@ impl DeferredBegin {
 
 /// Whether `sql` is a well-formed BEGIN that does nothing before the next statement. MySQL's
 /// `WITH CONSISTENT SNAPSHOT` takes its snapshot at once.
-fn is_plain_begin(dialect: Dialect, sql: &str) -> bool {
+pub(crate) fn is_plain_begin(dialect: Dialect, sql: &str) -> bool {
     if sql.len() > MAX_TEXT {
         return false;
     }

@@ -92,7 +92,7 @@ mod writer_proof;
 pub(crate) use account::{ServerAccount, SessionDialect, may_take_idle};
 pub(crate) use admission::{Admission, TransactionSlot};
 pub(crate) use affinity::{Activity, Held};
-pub(crate) use begin::DeferredBegin;
+pub(crate) use begin::{DeferredBegin, is_plain_begin};
 pub(crate) use cache::{Cache, CacheLookup};
 pub(crate) use early::EARLY_DISCARD_LIMIT;
 pub(crate) use failover::{

@@ -1,10 +1,11 @@
-//! Plan reuse: whatever changes, a frequent read gets the bytes that it gets on a direct connection.
+//! Plan reuse: whatever changes, a frequent statement gets the answer that it gets on a direct connection.
 
 mod dialogues;
 mod keys;
 mod proofs;
 mod split;
 mod transactions;
+mod writes;
 
 use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::rules::{Multiplex, RuleActions, RuleRow};
@@ -194,6 +195,7 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
     step!(keys::a_parameter_follows_the_type_of_its_column(&lab).await);
     step!(keys::an_unnamed_statement_takes_other_values(&lab).await);
     step!(transactions::a_failed_plan_leaves_its_transaction_whole(&lab).await);
+    step!(transactions::a_cheap_read_keeps_its_plan_and_checks_its_table_once(&lab).await);
     step!(transactions::a_read_sees_its_transactions_writes(&lab).await);
     step!(transactions::a_query_leaves_no_portal(&lab).await);
     step!(transactions::ddl_and_settings_of_a_transaction_end_the_reuse(&lab).await);

@@ -6,7 +6,7 @@ use quorumsql_harness::wait::eventually;
 
 use super::{Lab, Twins};
 use crate::routing::to_reader;
-use crate::support::{POLLING, READER, Setup, directly, quick};
+use crate::support::{POLLING, READER, Setup, directly, quick, raw_client_at};
 
 const LOOKUP: &str = "SELECT * FROM stock WHERE id = $1";
 
@@ -56,4 +56,9 @@ async fn a_standby_reuses_plans_and_answers_as_the_primary_would() {
     directly(&lab.server, "ALTER TABLE stock ADD added int");
     standby.catch_up(&lab.server);
     twins.look_up(LOOKUP, "1").await;
+
+    // A BEGIN that a standby refuses is not deferred.
+    let lone = Setup::writer(&standby, 1).start();
+    let mut client = raw_client_at(lone.port).await;
+    assert_eq!(client.ask("BEGIN READ WRITE").await, "EZI");
 }

@@ -1,4 +1,4 @@
-//! Reads that take long to plan, inside transactions.
+//! Reads inside transactions.
 
 use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_harness::wire::pgsql::{execute, query, sync};
@@ -47,6 +47,25 @@ pub(super) async fn a_failed_plan_leaves_its_transaction_whole(lab: &Lab) {
         assert_eq!(twins.ask("RELEASE __qsql_plan").await, "EZ");
         twins.ask("ROLLBACK").await;
         directly(&lab.server, "ALTER TABLE items DROP added");
+    }
+}
+
+pub(super) async fn a_cheap_read_keeps_its_plan_and_checks_its_table_once(lab: &Lab) {
+    const SQL: &str = "SELECT name AS cheap FROM users WHERE id = 3";
+    const SAVEPOINTS: &str =
+        "SELECT sum(calls) FROM pg_stat_statements WHERE query LIKE 'SAVEPOINT%'";
+    let twins = &mut lab.twins().await;
+    for begin in ["BEGIN", "BEGIN ISOLATION LEVEL SERIALIZABLE"] {
+        // A busy machine can end a plan at any time, and its successor takes a savepoint.
+        eventually("reads without a savepoint", POLLING, async || {
+            lab.begin_warm(twins, begin, SQL).await;
+            let before = directly(&lab.server, SAVEPOINTS);
+            twins.ask_in_all_forms(SQL).await;
+            twins.ask("COMMIT").await;
+            equal(lab.reuses().await, 3)?;
+            equal(directly(&lab.server, SAVEPOINTS), before)
+        })
+        .await;
     }
 }
 

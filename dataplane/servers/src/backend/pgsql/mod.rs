@@ -87,7 +87,7 @@ pub struct ConnectionState {
     pub settings: Settings,
     /// [`MESSAGE_LEVEL`] after the login; empty if the server has not told it.
     default_message_level: String,
-    /// The value of `Dialer::new_defaults` when the connection was opened.
+    /// The `Dialer::generation` when the connection was opened.
     pub born: u64,
     /// The stamp of the last session that used sequences on the connection; 0 if none has.
     pub sequences: u64,
@@ -241,7 +241,8 @@ impl ConnectionState {
     }
 
     /// The first number of the server's version.
-    pub(crate) fn major_version(&self) -> Option<u32> {
+    #[must_use]
+    pub fn major_version(&self) -> Option<u32> {
         let version = self.reported("server_version")?;
         version
             .split(|symbol: char| !symbol.is_ascii_digit())

@@ -103,6 +103,9 @@ impl Acquiring<'_> {
             return;
         }
         let may_have_origin = server.check.suspects_anything();
+        if server.transaction.deferred.has_unsent_begin() {
+            server.conn.status = TransactionStatus::Idle;
+        }
         let mut conn = server.conn.into_pooled();
         let ctx = Rc::clone(&self.core.ctx);
         let mut hold = std::mem::take(&mut self.core.hold);

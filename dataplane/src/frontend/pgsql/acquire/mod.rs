@@ -26,11 +26,12 @@ use quorumsql_servers::pool::{AcquireError, BriefClaim, Dialect as _, PooledConn
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::Effects;
 
-use self::ping::needs_ping;
+use self::ping::{must_begin_first, needs_ping};
 use self::pipelining::prerequisite;
 use super::attached::{AttachedServer, is_in_batch};
 use super::client::ClientSide;
 use super::connection::{Connection, Tenure};
+use super::deferred::command::takes_begin;
 use super::input::deadline::Deadline;
 use super::login::identity::PgsqlIdentity;
 use super::phase::{Phase, Stop};
@@ -108,24 +109,37 @@ impl Acquiring<'_> {
         if !server.conn.has_no_pending_cancel() {
             return Break(Stop::Dialogue);
         }
-        // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
+        // A deferred BEGIN does the work of a ping, because it can run again.
         if needs_ping(server, config, request) && !self.transaction.is_deferred() {
             self.entry.log.enter(logs::Phase::Connect);
             self.send_ping(request);
             return Break(Stop::Hold);
         }
         server.conn.reset_if_foreign(&self.core.owner);
-        if !server.is_ready(self.state, request) {
+        let is_ready = server.is_ready(self.state, request);
+        let deferred = &mut server.transaction.deferred;
+        if deferred.has_unsent() && !is_ready
+            || deferred.has_unsent_begin() && must_begin_first(&server.conn, config, request)
+        {
+            deferred.send_alone(&mut server.conn);
+            return Break(Stop::Hold);
+        }
+        if !is_ready {
             self.entry.log.enter(logs::Phase::Connect);
             align(&mut server.conn, self.state);
             return Break(Stop::Hold);
         }
-        if self.transaction.is_deferred() {
-            return Break(Stop::Begin);
+        if let Some(begin) = self.transaction.deferred() {
+            let goes_alone = begin.has_failed()
+                || !takes_begin(&server.conn, begin.sql())
+                || must_begin_first(&server.conn, config, request);
+            return if goes_alone {
+                Break(Stop::Begin)
+            } else {
+                Continue(())
+            };
         }
-        let begins_anew =
-            (self.state.sequences).begin_anew(&mut server.conn, &server.request, request);
-        if begins_anew {
+        if self.state.sequences.begin_anew(server, request) {
             return Break(Stop::Hold);
         }
         Continue(())

@@ -9,10 +9,11 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::Acquiring;
 use crate::frontend::pgsql::attached::{AttachedServer, required};
+use crate::frontend::pgsql::connection::Connection;
 use crate::frontend::pgsql::request::{Prelude, Request};
 use crate::session::parts::is_silent_writer;
 
@@ -28,6 +29,21 @@ pub(crate) fn needs_ping(server: &AttachedServer, config: &Snapshot, request: &R
         && request.prelude != Prelude::Pinged
         && !needs_this_connection()
         && is_silent_writer(&config.pgsql, &server.conn)
+}
+
+/// Whether a deferred BEGIN must succeed before the transaction's `first` request is sent. The BEGIN
+/// is then the ping for a request that could not run again. And the commands that precede a commit
+/// must already run in its transaction.
+#[inline]
+pub(crate) fn must_begin_first(conn: &Connection, config: &Snapshot, first: &Request) -> bool {
+    use Transaction::{Commit, Rollback, Savepoint};
+    let does_nothing = matches!(
+        first.class,
+        StatementClass::Transaction(Commit | Rollback | Savepoint)
+    );
+    let needs_ping =
+        || first.retry_after != Some(Failure::Lost) && is_silent_writer(&config.pgsql, conn);
+    !does_nothing && (first.ends || needs_ping())
 }
 
 impl Acquiring<'_> {

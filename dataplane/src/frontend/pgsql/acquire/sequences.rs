@@ -28,11 +28,10 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use crate::frontend::pgsql::attached::AttachedServer;
 use crate::frontend::pgsql::changes::raises_isolation;
 use crate::frontend::pgsql::connection::Connection;
+use crate::frontend::pgsql::deferred::DISCARD;
 use crate::frontend::pgsql::plan::begin::plain_end;
 use crate::frontend::pgsql::request::{Opening, Request, uses_sequences};
 use crate::session::parts::last_id::{Question, WriteId, Writes};
-
-const DISCARD: &str = "DISCARD SEQUENCES";
 
 /// The stamp of a connection that may have values of several sessions. It is foreign to all.
 const MIXED: u64 = u64::MAX;
@@ -135,17 +134,30 @@ impl Sequences {
         discards
     }
 
+    /// Like [`Self::discard_foreign`], but the discard shares the ReadyForQuery of `request` if it can.
+    fn discard_before(self, server: &mut AttachedServer, request: &Request) {
+        let conn = &mut server.conn;
+        if self.are_foreign(conn.state.sequences) && can_carry_discard(conn, request) {
+            conn.state.sequences = 0;
+            server.transaction.deferred.add_discard();
+        } else {
+            self.discard_foreign(conn, request.text.is_some());
+        }
+    }
+
     /// Prepares a transaction that has had only its BEGIN for a `first` statement that expects it
     /// to have no snapshot, such as SET TRANSACTION. The DISCARD takes one, so the transaction
     /// begins anew. Returns whether the statement must wait for that.
     #[inline]
-    pub(crate) fn begin_anew(self, conn: &mut Connection, last: &Request, first: &Request) -> bool {
-        let begins_anew = has_empty_transaction(conn, last)
+    pub(crate) fn begin_anew(self, server: &mut AttachedServer, first: &Request) -> bool {
+        let conn = &mut server.conn;
+        let has_discarded = has_empty_transaction(conn, &server.request)
             && !first.takes_snapshot()
             && !can_discard_after(conn, first)
             && !first.only_ends()
             && !self.spares_discard(first)
             && self.discard_foreign(conn, first.text.is_some());
+        let begins_anew = has_discarded && !server.transaction.deferred.has_unsent_begin();
         if begins_anew {
             conn.send_own_statement("COMMIT AND CHAIN");
         }
@@ -168,7 +180,7 @@ impl Sequences {
         let is_empty = has_empty_transaction(&server.conn, &server.request);
         request.note_opening(&server.conn, is_empty);
         self.discard_if_needed(
-            &mut server.conn,
+            server,
             request,
             uses_sequences,
             is_empty,
@@ -201,12 +213,13 @@ impl Sequences {
     #[inline(always)]
     fn discard_if_needed(
         self,
-        conn: &mut Connection,
+        server: &mut AttachedServer,
         request: &mut Request,
         uses_sequences: bool,
         is_empty: bool,
         has_deferred_begin: bool,
     ) {
+        let conn = &server.conn;
         let is_first_work = is_empty && !request.only_ends() && !can_discard_after(conn, request);
         match conn.status {
             _ if self.spares_discard(request) => {}
@@ -215,11 +228,11 @@ impl Sequences {
                 // it.
                 let can_wait = !has_deferred_begin && can_discard_after(conn, request);
                 if !can_wait {
-                    self.discard_foreign(conn, request.text.is_some());
+                    self.discard_before(server, request);
                 }
             }
             TransactionStatus::InTransaction if uses_sequences || is_first_work => {
-                self.discard_foreign(conn, request.text.is_some());
+                self.discard_before(server, request);
             }
             TransactionStatus::Failed
                 if uses_sequences && self.are_foreign(conn.state.sequences) =>
@@ -338,6 +351,25 @@ fn has_empty_transaction(conn: &Connection, last: &Request) -> bool {
     // Further statements may have joined the BEGIN's batch.
     let had_only_begins = last.opening == Opening::EmptyTransaction && last.only_begins();
     conn.status == TransactionStatus::InTransaction && had_only_begins
+}
+
+/// Whether the discard may run in the transaction of `request`. DDL and procedures may need a
+/// transaction of their own, and PostgreSQL 18 would leave that of a lone Query open.
+fn can_carry_discard(conn: &Connection, request: &Request) -> bool {
+    let ends_after_query = || conn.state.major_version().is_some_and(|major| major < 18);
+    let fits = match (conn.status, request.class) {
+        (TransactionStatus::Idle, StatementClass::Write) => {
+            request.text.is_none() || ends_after_query()
+        }
+        (TransactionStatus::InTransaction, class) => {
+            matches!(
+                class,
+                StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
+            )
+        }
+        _ => false,
+    };
+    fits && conn.state.is_direct
 }
 
 /// Whether `request` is a BEGIN after which the discard can still run. dbt sends each BEGIN twice.

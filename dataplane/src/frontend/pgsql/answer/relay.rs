@@ -304,7 +304,15 @@ impl Answering<'_> {
                     .map(HandledMessage::within_request);
             }
             tag::ERROR => return Err(Trouble::Error),
-            tag::COMMAND_COMPLETE => self.on_complete(body),
+            tag::COMMAND_COMPLETE => {
+                let change = server.request.planned_change.take();
+                self.on_complete(body);
+                if let Some(change) = change.filter(|_| body.ends_with(b" 0\0")) {
+                    self.complete(message)?;
+                    self.verify_change(*change, raw);
+                    return Ok(HandledMessage::hidden());
+                }
+            }
             tag::DATA_ROW
                 if server
                     .conn
@@ -333,6 +341,8 @@ impl Answering<'_> {
                     has_early_sync: false,
                 }
             }
+            // The proxy's own commands may run before a BEGIN that the client has had answered.
+            tag::READY if server.transaction.deferred.has_unanswered_begin() => {}
             tag::READY => self.on_ready(TransactionStatus::decode(body)?),
             _ => {}
         }
@@ -360,7 +370,7 @@ impl Answering<'_> {
 
     /// Follows the `status` of a ReadyForQuery, and times the transaction.
     #[inline]
-    fn on_ready(&mut self, status: TransactionStatus) {
+    pub(super) fn on_ready(&mut self, status: TransactionStatus) {
         let was_open =
             std::mem::replace(&mut self.server.conn.status, status) != TransactionStatus::Idle;
         let is_open = status != TransactionStatus::Idle;

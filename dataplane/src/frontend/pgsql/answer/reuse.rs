@@ -1,12 +1,13 @@
-//! The answer to a read that was sent as a named statement, to reuse its plan.
+//! The answer to a read or write that was sent as a named statement, to reuse its plan.
 
 use quorumsql_config::Protocol;
 use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_servers::backend::pgsql::ends_connection;
+use quorumsql_servers::backend::pgsql::pending::Expects;
 use quorumsql_servers::backend::pgsql::reuse::{
-    AttemptError, AttemptOutcome, Obstacle, PlanUse, TemplateId,
+    AttemptError, AttemptOutcome, Obstacle, PlanUse, PlannedChange, TemplateId,
 };
-use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 
 use super::relay::on_warning;
@@ -38,7 +39,20 @@ impl Answering<'_> {
                 (self.identity.worker).judge_read(&self.core.ctx, id, verdict);
                 self.run_original()
             }
-            Some(AttemptOutcome::Bound { id, plan, notices }) => {
+            Some(AttemptOutcome::Verified(complete)) => Ok(Some(complete)),
+            Some(AttemptOutcome::Bound {
+                id,
+                plan,
+                notices,
+                change,
+            }) => {
+                server.request.planned_change = change;
+                if server.conn.status == TransactionStatus::InTransaction
+                    && matches!(plan, PlanUse::New | PlanUse::Reused)
+                    && let Some(table) = server.conn.statements().table_of_plan(id)
+                {
+                    server.transaction.checked.add(table);
+                }
                 self.note_plan_use(id, plan);
                 let mut answer = notices;
                 while let Some(done) = self.server.conn.statements().answer_skipped(&mut answer) {
@@ -47,6 +61,14 @@ impl Answering<'_> {
                 Ok(Some(answer))
             }
         }
+    }
+
+    /// Withholds the message `complete` of a write that has found no row, until its values are known
+    /// to be valid. That costs more than the plan saves, so the write keeps no plan for a while.
+    #[cold]
+    pub(super) fn verify_change(&mut self, change: PlannedChange, complete: &[u8]) {
+        (self.identity.worker).judge_read(&self.core.ctx, change.id, Err(Obstacle::NoRow));
+        self.server.conn.statements().verify(change, complete);
     }
 
     #[inline]
@@ -72,7 +94,11 @@ impl Answering<'_> {
             return Err(Trouble::Error);
         }
         let server = &mut *self.server;
-        match server.conn.statements().on_attempt_error(&fields.message) {
+        match server
+            .conn
+            .statements()
+            .on_attempt_error(&fields.code, &fields.message)
+        {
             AttemptError::Failed(_) | AttemptError::Outdated(_) if is_interruption(&fields) => {
                 return self.fail_attempt(raw.into());
             }
@@ -81,10 +107,29 @@ impl Answering<'_> {
             }
             AttemptError::Outdated(id) => self.identity.worker.forget_proof(id),
             AttemptError::Deferred(error) => return Err(Trouble::ErrorInstead(error)),
+            AttemptError::Own => {
+                self.complete_parse();
+                return Err(Trouble::Error);
+            }
+            AttemptError::Ignored(complete) => return Ok(Some(complete)),
             AttemptError::Unrecoverable => return Err(fields.message.into()),
         }
         self.core.ctx.stats(Protocol::Pgsql).plans_failed.add(1);
         self.run_original()
+    }
+
+    /// Answers the client's Parse if that is due next. Nothing of the request has been relayed then.
+    fn complete_parse(&mut self) {
+        let conn = &mut self.server.conn;
+        let mut answer = Vec::new();
+        if (conn.due.head()).is_some_and(|head| head.expects == Expects::Parse)
+            && let Some(done) = conn.statements().answer_skipped(&mut answer)
+        {
+            self.on_success(done);
+            // The client has its unnamed statement now, but the server has not.
+            self.server.conn.state.prepared.unnamed = 0;
+            self.client.write(&self.core.ctx, &answer);
+        }
     }
 
     #[cold]

@@ -22,6 +22,7 @@ use quorumsql_wire::sql::Effects;
 
 use super::Answering;
 use crate::frontend::pgsql::attached::AttachedServer;
+use crate::frontend::pgsql::deferred::command::Command;
 use crate::frontend::pgsql::exchange::Exchange;
 use crate::frontend::pgsql::login::identity::PgsqlIdentity;
 use crate::frontend::pgsql::observe::log::count;
@@ -30,7 +31,7 @@ use crate::frontend::pgsql::request::{Opening, Writes};
 use crate::frontend::pgsql::session::PgsqlCore;
 use crate::frontend::pgsql::state::SessionState;
 use crate::session::parts::{PinSource, note_answer};
-use crate::worker::session::SessionEntry;
+use crate::worker::session::{SessionEntry, Signal};
 
 impl Answering<'_> {
     /// Handles a response that has completed without an error.
@@ -99,7 +100,11 @@ impl Answering<'_> {
                 server.note_pins(self.core, self.state, None);
             }
             OnSuccess::Ping => note_answer(&server.conn, micros()),
-            OnSuccess::Begin => drop(self.transaction.take_begin()),
+            OnSuccess::Begin => {
+                self.transaction.take_begin();
+                server.transaction.deferred.take_begin();
+                server.exchange.end_replay();
+            }
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
@@ -125,7 +130,37 @@ impl Answering<'_> {
     }
 
     /// Settles a request whose ReadyForQuery has arrived.
+    #[inline]
     pub(crate) fn settle(&mut self) {
+        let server = &*self.server;
+        // The answer to a timed statement was noted when the statement was counted.
+        if (server.request.config.as_ref()).is_some_and(|config| !config.pgsql.times_statements()) {
+            note_answer(&server.conn, micros());
+        }
+        self.end_request();
+    }
+
+    /// Settles the request in flight, which is a `command` that the session has answered.
+    pub(crate) fn on_deferred(&mut self, command: Command) {
+        let transaction = &mut self.server.transaction;
+        let status = match &command {
+            Command::Begin(begin) => {
+                transaction.settings.note_text(begin.facts(), None);
+                TransactionStatus::InTransaction
+            }
+            Command::Savepoint { .. } | Command::Release(_) => TransactionStatus::InTransaction,
+            Command::End(_) => {
+                self.server.conn.traffic().transactions.add(1);
+                TransactionStatus::Idle
+            }
+        };
+        let pause = || (self.identity.worker.pauses).begin(self.entry.signaller(Signal::Review));
+        self.server.transaction.deferred.add(command, pause);
+        self.on_ready(status);
+        self.end_request();
+    }
+
+    fn end_request(&mut self) {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
             .with(Effects::DISCARD_TEMP);
@@ -135,10 +170,6 @@ impl Answering<'_> {
                 .note_write(&self.config().pgsql, server.conn.hostgroup());
         }
         let server = &mut *self.server;
-        // The answer to a timed statement was noted when the statement was counted.
-        if (server.request.config.as_ref()).is_some_and(|config| !config.pgsql.times_statements()) {
-            note_answer(&server.conn, micros());
-        }
         server
             .check
             .doubt_pins_if(server.request.effects.intersects(ENDS));
@@ -192,6 +223,10 @@ impl Answering<'_> {
             return;
         }
         let rows = rows_of(tag);
+        server.transaction.checked.wear_by(rows.affected);
+        if tag == b"RELEASE\0" && head.audience == Audience::Client {
+            server.transaction.deferred.forget_savepoints();
+        }
         let read = server
             .request
             .read
@@ -225,13 +260,18 @@ impl Answering<'_> {
             }
             b"SAVEPOINT\0" => server.doubt_transaction(&self.state.settings),
             b"COMMIT\0" => {
+                server.transaction.forget_locks_and_savepoints();
                 server.transaction.settings.commit();
                 // The client may read this tag long before the request ends, or chain a transaction.
                 server.announce_ddl(self.core);
                 server.transaction.schema.note_commit(server.request.class);
             }
-            b"PREPARE TRANSACTION\0" => server.transaction.settings.commit(),
+            b"PREPARE TRANSACTION\0" => {
+                server.transaction.forget_locks_and_savepoints();
+                server.transaction.settings.commit();
+            }
             b"ROLLBACK\0" => {
+                server.transaction.forget_locks_and_savepoints();
                 server.check.doubt_pins();
                 server.undo_settings(self.state);
             }

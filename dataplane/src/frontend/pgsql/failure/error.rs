@@ -78,6 +78,11 @@ impl PgsqlSession {
         let server = required(self.server.as_deref());
         self.log()
             .note_error(server.conn.row(), &fields.code, &fields.message);
+        let is_command = |head: &PendingResponse| head.expects == Expects::Command;
+        if server.conn.due.head().is_some_and(is_command) {
+            // The client counts on the command, and the server has run nothing behind it.
+            return Err(fields.message.into());
+        }
         let refusal = server.refusal(&fields, body);
         let error = self.error_facts(server, &fields, refusal);
         if let Some(refusal) = refusal {
@@ -183,6 +188,7 @@ impl PgsqlSession {
             self.phase = Phase::SkipToSync;
         }
         server.request.cache.on_error(fields);
+        server.request.planned_change = None;
         server.check.doubt_pins();
         // After an internal error, the connection's cached plans may refer to objects that no
         // longer exist.

@@ -93,6 +93,9 @@ impl PgsqlSession {
             .unread
             .lose(&mut server.conn, &mut server.pins, &server.request);
         let unfinished = server.conn.due.unfinished();
+        if self.keep_begin(&mut server) && unfinished.is_none() && self.phase.waiting().is_none() {
+            return Ok(());
+        }
         // A request that was held back from a server out of service uses up no retry.
         let is_attempt = !server.conn.is_cut();
         // A request that waits within an open batch must not run without that batch.
@@ -159,6 +162,29 @@ impl PgsqlSession {
                 Err(End::Fatal(fields.detail(cause)))
             }
         }
+    }
+
+    /// Lets a transaction whose BEGIN the lost server has not answered wait for another connection, if
+    /// nothing else is lost. Returns whether it does.
+    fn keep_begin(&mut self, server: &mut AttachedServer) -> bool {
+        let is_whole = match server.conn.due.unfinished() {
+            Some(_) => server.may_retry(Failure::Lost),
+            None => !server.pins.has_state(),
+        };
+        let deferred = &mut server.transaction.deferred;
+        let Some(begin) = (is_whole && deferred.may_begin_again())
+            .then(|| deferred.take_begin())
+            .flatten()
+        else {
+            return false;
+        };
+        server.conn.status = TransactionStatus::Idle;
+        match &mut self.phase {
+            Phase::Waiting(request) => request.route = begin.route(),
+            _ => server.request.route = begin.route(),
+        }
+        self.transaction.defer(begin);
+        true
     }
 
     /// Takes back what the lost connection's transaction has done to the session.
@@ -258,5 +284,6 @@ impl PgsqlSession {
             request.binds = Binds::Unsent;
         }
         request.has_discarded_sequences = false;
+        request.planned_change = None;
     }
 }

@@ -45,6 +45,7 @@ impl PgsqlSession {
                 self.state
                     .sequences
                     .discard_foreign(&mut server.conn, false);
+                server.send_deferred();
             }
             // No statement has this name, so the server fails at the position of the client's
             // message.

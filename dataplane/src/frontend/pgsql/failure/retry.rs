@@ -1,7 +1,7 @@
 //! Requests that run again on another connection: a plain read or a BEGIN whose server is lost, a
 //! single write that a read-only server has refused, and any request that a reader refuses
-//! ([`Refusal`]). A request runs again only outside a transaction, and only while the client has
-//! received nothing of the answer.
+//! ([`Refusal`]). A request runs again only outside a transaction, or as a read behind a BEGIN that the
+//! server has not answered, and only while the client has received nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input for the
 //! retry. A server buffers the messages that precede an error, such as ParseComplete, so they

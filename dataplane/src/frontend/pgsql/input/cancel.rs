@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_errors::NodeError;
+use quorumsql_io::driver;
 use quorumsql_policy::cache::TimeoutKind;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::{
@@ -27,6 +28,10 @@ pub(crate) const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 /// [`ASK_LIMIT`] for a server whose statement is not cancelled without an answer.
 const SYNCHRONOUS_ASK_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a cancel request waits for the server to get past the deferred commands in front of a
+/// statement. The server answers them only together with that statement.
+const COMMANDS_TIME: Duration = Duration::from_millis(20);
 
 /// The cancellation of the request in flight.
 #[derive(Default)]
@@ -78,7 +83,11 @@ pub(crate) fn cancel_statement(
     let gate = may_commit.then(|| cancellation.commit.gate(entry.entry()));
     // Send one cancel request at a time: the session can wait for only one.
     if server.conn.has_no_pending_cancel() {
+        let has_command = server.conn.due.has_command();
         let is_wanted = async move {
+            if has_command {
+                driver::sleep(COMMANDS_TIME).await;
+            }
             if let Some(may_go_on) = gate {
                 may_go_on(asked.await)
             } else {

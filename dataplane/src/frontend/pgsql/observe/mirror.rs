@@ -85,6 +85,7 @@ fn start_capture(
     let cannot = !is_whole
         || may_have_table
         || server.transaction.settings.may_have_local()
+        || server.transaction.settings.has_raised_isolation()
         || server.conn.status == TransactionStatus::Failed;
     server.mirroring = Mirroring(true);
     Mirror::<PgsqlCopy>::capture(scope, plan, facts, cannot)

@@ -47,6 +47,9 @@ impl PgsqlSession {
         self.keep_or_release();
         if let Some(server) = &mut self.server {
             server.release_config();
+            if self.phase.waiting().is_none() {
+                (server.transaction.deferred).send_if_overdue(&mut server.conn);
+            }
         }
         self.flush();
         if self.entry.log.is_tracing() {

@@ -15,6 +15,7 @@ pub(crate) mod warnings;
 
 use std::rc::Rc;
 
+use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -177,7 +178,12 @@ fn first_exchange(server: &AttachedServer) -> Exchange {
     let may_repeat = request.retry_after.is_some() || request.route.read().may_rerun;
     let has_nothing_to_lose =
         server.conn.status == TransactionStatus::Idle && !server.pins.has_state();
-    if may_repeat && has_nothing_to_lose {
+    let may_begin_again = || {
+        server.transaction.deferred.may_begin_again()
+            && request.retry_after == Some(Failure::Lost)
+            && !server.pins.has_state()
+    };
+    if may_repeat && has_nothing_to_lose || may_begin_again() {
         Exchange::repeatable()
     } else {
         Exchange::Plain

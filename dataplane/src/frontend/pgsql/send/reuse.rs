@@ -1,4 +1,4 @@
-//! Runs a session's frequent reads as named statements.
+//! Runs a session's frequent reads and writes as named statements.
 //! [`quorumsql_servers::backend::pgsql::reuse`] has the rules.
 
 use std::rc::Rc;
@@ -9,14 +9,14 @@ use quorumsql_observe::logs::EventKind;
 use quorumsql_servers::backend::pgsql::pending::Expects;
 use quorumsql_servers::backend::pgsql::prepared::{ClientParse, Original, StatementText};
 use quorumsql_servers::backend::pgsql::reuse::{
-    Availability, FrequentRead, Obstacle, Occasion, Proof, Replaced, SentRead, TemplateId,
+    Availability, FrequentRead, Guard, Obstacle, Occasion, Proof, Replaced, SentRead, TemplateId,
     may_qualify,
 };
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
-use quorumsql_wire::sql::StatementFacts;
+use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::Sending;
 use crate::frontend::pgsql::attached::AttachedServer;
@@ -27,13 +27,14 @@ use crate::frontend::pgsql::request::Binds;
 use crate::frontend::pgsql::worker::PgsqlWorker;
 use crate::worker::WorkerContext;
 
-/// Whether the request in flight is a lone read that is stateless (`Request::is_stateless`), on a
-/// connection where an attempt can be undone.
+/// Whether the request in flight is one statement of this `class`, is stateless
+/// (`Request::is_stateless`), and has a connection where an attempt can be undone.
 #[inline]
-fn may_reuse_plan(server: &AttachedServer) -> bool {
+fn may_reuse_plan(server: &AttachedServer, class: StatementClass) -> bool {
     let request = &server.request;
     let is_safe_here = match server.conn.status {
-        TransactionStatus::Idle => !request.is_write(),
+        // A reader may have refused a read, which then counts as a write.
+        TransactionStatus::Idle => class != StatementClass::Read || !request.is_write(),
         TransactionStatus::InTransaction => may_take_savepoint(server),
         TransactionStatus::Failed => false,
     };
@@ -44,7 +45,7 @@ fn may_reuse_plan(server: &AttachedServer) -> bool {
     let is_followed = request.mirror.is_some() || server.answer.is_early();
     request.plan_reuse.is_some()
         && is_safe_here
-        && !server.conn.due.awaits_sync()
+        && !server.conn.due.has_open_batch()
         && is_stateless
         && !is_followed
         && server.conn.state.is_direct
@@ -74,8 +75,9 @@ impl Sending<'_> {
         facts: &StatementFacts,
         batch: Option<&[u8]>,
     ) -> Original {
-        let may_reuse = may_qualify(sent.sql, facts)
-            && may_reuse_plan(self.server)
+        let may_reuse = (facts.class != StatementClass::Write || sent.values > 0)
+            && may_qualify(sent.sql, facts)
+            && may_reuse_plan(self.server, facts.class)
             && !self.core.hold.is_active();
         let attempt = may_reuse.then(|| self.attempt(config, sent, facts, batch));
         attempt
@@ -100,7 +102,6 @@ impl Sending<'_> {
                 .hash_with(self.core.account.key.hash() ^ server.conn.row().server_id()),
             threshold: server.request.plan_reuse?.get(),
             now: micros(),
-            is_in_transaction: server.conn.status != TransactionStatus::Idle,
         };
         let mut budget = worker.plan_budget.borrow_mut();
         budget.note_read();
@@ -113,22 +114,28 @@ impl Sending<'_> {
             settings: &Arc::clone(parameters),
             version: view.schema_version(server.request.verdict.basis)?,
         };
-        let replaced = || {
+        let guard = match server.conn.status {
+            TransactionStatus::Idle => Guard::Sync,
+            _ => Guard::Savepoint,
+        };
+        let replaced = |guard| {
             let mut messages = batch.unwrap_or_default().to_vec();
             if batch.is_none() {
                 frontend::query(&mut messages, sent.sql);
             }
-            Replaced {
-                messages,
-                is_in_transaction: on.is_in_transaction,
-            }
+            Replaced { messages, guard }
         };
         let needs_budget = match server.conn.statements().find_plan(&read, on) {
             Availability::Planned(numbers) => {
                 budget.note_reuse();
+                let is_checked = guard == Guard::Savepoint
+                    && read.template.has_original_errors()
+                    && (server.conn.statements().table_of_plan(read.id))
+                        .is_some_and(|table| server.transaction.checked.vouch_for(table));
+                let guard = if is_checked { Guard::Needless } else { guard };
                 server
                     .conn
-                    .map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced()));
+                    .map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced(guard)));
                 return Some(());
             }
             Availability::None => return None,
@@ -140,7 +147,8 @@ impl Sending<'_> {
         if loses_place || needs_budget && !budget.spend(read.proof.is_some()) {
             return None;
         }
-        let obstacle = Obstacle::find(&read.template.sql, facts, Some(&view.catalog()));
+        let obstacle = Obstacle::find(&read.template.sql, facts, Some(&view.catalog()))
+            .or_else(|| (read.template.has_failing_cast()).then_some(Obstacle::FailingCast));
         match (obstacle, read.proof) {
             (Some(Obstacle::UnreadCatalog), _) => return None,
             (Some(obstacle), _) => {
@@ -148,15 +156,15 @@ impl Sending<'_> {
                 return None;
             }
             (None, Some(proof)) => {
-                server
-                    .conn
-                    .map(|mut map, out| map.make_plan(out, (&read, proof), on.now, replaced()));
+                server.conn.map(|mut map, out| {
+                    map.make_plan(out, (&read, proof), on.now, replaced(guard))
+                });
             }
             (None, None) => {
                 (worker.frequencies.borrow_mut()).begin_proof(read.id.hash, on.now);
                 server
                     .conn
-                    .map(|mut map, out| map.prove(out, &read, replaced()));
+                    .map(|mut map, out| map.prove(out, &read, replaced(guard)));
             }
         }
         Some(())
@@ -171,7 +179,8 @@ impl Sending<'_> {
         text: &Rc<StatementText>,
         input: &[u8],
     ) -> Option<usize> {
-        let may_reuse = may_qualify(&text.sql, &text.scanned) && may_reuse_plan(self.server);
+        let may_reuse = may_qualify(&text.sql, &text.scanned)
+            && may_reuse_plan(self.server, text.scanned.class);
         let (messages, bind) = may_reuse.then(|| whole_read(text, input))??;
         let arguments = bind.arguments().ok()?;
         let sent = SentRead {

@@ -93,6 +93,9 @@ pub enum Expects {
     Execute,
     /// CloseComplete.
     Close,
+    /// Everything up to a CloseComplete, for a command without rows that the proxy sends in front of
+    /// the client's messages, under their Sync.
+    Command,
 }
 
 /// The recipient of a response.
@@ -144,7 +147,7 @@ pub enum OnSuccess {
         /// The row shape that the client knows.
         rows: u64,
     },
-    /// A read is about to run as a named statement. The [`Attempt`] takes its own messages, and ends
+    /// A statement is about to run with a kept plan. The [`Attempt`] takes its own messages, and ends
     /// before the ReadyForQuery.
     Attempt(Box<Attempt>),
     /// The client's statement of this name is closed.
@@ -274,7 +277,7 @@ impl PendingResponse {
             (Expects::Query | Expects::Sync, tag::READY)
             | (Expects::Parse, tag::PARSE_COMPLETE)
             | (Expects::Bind, tag::BIND_COMPLETE)
-            | (Expects::Close, tag::CLOSE_COMPLETE)
+            | (Expects::Close | Expects::Command, tag::CLOSE_COMPLETE)
             | (Expects::Describe, tag::ROW_DESCRIPTION | tag::NO_DATA)
             | (
                 Expects::Execute,
@@ -290,6 +293,10 @@ impl PendingResponse {
             | (
                 Expects::Query | Expects::Execute,
                 tag::DATA_ROW | tag::COPY_IN | tag::COPY_OUT | tag::COPY_DATA | tag::COPY_DONE,
+            )
+            | (
+                Expects::Command,
+                tag::PARSE_COMPLETE | tag::BIND_COMPLETE | tag::COMMAND_COMPLETE,
             )
             | (Expects::Describe, tag::PARAMETER_DESCRIPTION) => false,
             _ => return Err(Unexpected(message)),
@@ -316,6 +323,11 @@ impl PendingResponses {
     /// Whether a deferred BEGIN is outstanding.
     pub fn is_beginning(&self) -> bool {
         (self.due.iter()).any(|due| matches!(due.on_success, OnSuccess::Begin))
+    }
+
+    /// Whether an [`Expects::Command`] is outstanding.
+    pub fn has_command(&self) -> bool {
+        (self.due.iter()).any(|due| due.expects == Expects::Command)
     }
 
     /// Frees the capacity that only a long pipeline needs.
@@ -376,6 +388,12 @@ impl PendingResponses {
         self.awaits_sync
     }
 
+    /// Whether the server has messages of a client's batch, but not its Sync.
+    #[inline]
+    pub fn has_open_batch(&self) -> bool {
+        self.awaits_sync && (self.last()).is_none_or(|last| last.expects != Expects::Command)
+    }
+
     /// The response that comes next.
     pub fn head(&self) -> Option<&PendingResponse> {
         self.due.front()
@@ -422,6 +440,12 @@ impl PendingResponses {
             OnSuccess::Attempt(attempt) => Some(attempt),
             _ => None,
         }
+    }
+
+    /// Puts an attempt before all other responses.
+    pub(super) fn insert_attempt(&mut self, attempt: Attempt) {
+        let attempt = OnSuccess::Attempt(Box::new(attempt));
+        (self.due).push_front(PendingResponse::own(Expects::OwnCommands, attempt));
     }
 
     /// Removes the next response if it is an attempt.

@@ -1,8 +1,9 @@
-//! One execution of a read as a named statement, or the questions that must come before the first.
+//! One execution of a read or write as a named statement, or the questions that must come before the first.
 //!
 //! ```text
 //! new plan:  [SAVEPOINT] Parse ─► Bind ─► state of the tables [RELEASE] ─► Describe ─► Execute ─► Sync
 //! reuse:     [SAVEPOINT] Bind ─► [type check] ─► check        [RELEASE] ─► Describe ─► Execute ─► Sync
+//! checked:               Bind ───────────────────────────────────────────► Describe ─► Execute ─► Sync
 //!            └─────────────────── the attempt: hidden ────────────────┘    └── the client's answer ──┘
 //! proof:     [SAVEPOINT] Parse ─► tables ─► Sync, and then [Parse ─► EXPLAIN] ─► Sync
 //! ```
@@ -13,18 +14,24 @@
 //!
 //! The read's own Parse or Bind comes first, because that message waits for the tables' locks. The
 //! server then shows the wait with the read's text, and no table changes between the checks and the
-//! execution.
+//! execution. A savepoint that is released before the Execute takes no subtransaction id.
+//!
+//! The server refuses a value that does not fit its column when it plans the original, but with a
+//! kept plan only when it writes a row. So after an `UPDATE` or `DELETE` of no row, the original is
+//! parsed and bound, but not run, before the client gets the command's tag.
 
 use quorumsql_wire::pgsql::backend::{decode_data_row, tag};
-use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
+use quorumsql_wire::pgsql::frame::{self, HEADER_LENGTH};
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::checked::TableMark;
 use super::commands::{Commands, ends_command};
 use super::explanation::Explanation;
 use super::plans::Numbers;
 use super::tables::{OUTDATED, STATES, StateHash, Tables};
 use super::template::NO_VALUES;
+use super::write::WriteKind;
 use super::{Availability, FrequentRead, Obstacle, Occasion, Proof, Template, TemplateId};
 use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::backend::pgsql::prepared::{ServerName, StatementMap};
@@ -38,6 +45,8 @@ const UNDO: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan";
 const FAIL: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan; EXECUTE __qsql_poison";
 /// The most bytes of notices that are kept until the attempt has succeeded.
 const MAX_NOTICES: usize = 64 * 1024;
+/// The class of the SQLSTATEs for invalid values.
+const DATA_EXCEPTION: &str = "22";
 /// The start of the body of a DataRow: the number of its columns, and the length of the first.
 const ROW_HEADER: usize = 2 + 4;
 
@@ -46,8 +55,28 @@ const ROW_HEADER: usize = 2 + 4;
 pub struct Replaced {
     /// The messages that run the read without a plan.
     pub messages: Vec<u8>,
-    /// The request is part of a transaction block.
-    pub is_in_transaction: bool,
+    /// What takes a failed attempt back.
+    pub guard: Guard,
+}
+
+/// What takes a failed attempt back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Guard {
+    /// The request is in no transaction block, so its Sync rolls the attempt back.
+    Sync,
+    /// The attempt has a savepoint.
+    Savepoint,
+    /// The plan's table has passed its check in this transaction, so the attempt fails only where
+    /// the original would.
+    Needless,
+}
+
+/// An `UPDATE` or `DELETE` that runs with a kept plan, and is verified if it finds no row.
+#[derive(Debug)]
+pub struct PlannedChange {
+    /// The write's template.
+    pub id: TemplateId,
+    replaced: Replaced,
 }
 
 /// The hidden start of a read.
@@ -71,18 +100,31 @@ enum Stage {
     Undoing,
     /// The client gets this error once the transaction has failed.
     Failing(Vec<u8>),
+    /// A write has found no row, and its Sync is yet to be answered. Holds its CommandComplete.
+    Ending(Vec<u8>),
+    /// The original of that write is being bound.
+    Verifying(Vec<u8>),
 }
 
 #[derive(Debug)]
 struct Binding {
     numbers: Numbers,
-    /// For a new plan: the state of its tables by the proof, and by the server's rows so far.
-    states: Option<(StateHash, StateHash)>,
-    /// A hash of the time at which the server has analyzed the plan's statements.
-    analyzed: u64,
+    new: Option<NewPlan>,
+    /// A hash of the time at which the server has analyzed the plan's statements, once it has told.
+    analyzed: Option<u64>,
+    is_change: bool,
     /// The original would send the notices again, so the client gets none before the attempt has
     /// succeeded.
     notices: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct NewPlan {
+    /// The state of the plan's tables by the proof, and by the server's rows so far.
+    proved: StateHash,
+    present: StateHash,
+    has_one_table: bool,
+    mark: Option<TableMark>,
 }
 
 #[derive(Debug)]
@@ -118,7 +160,11 @@ pub enum AttemptOutcome {
         plan: PlanUse,
         /// The notices that the client gets first.
         notices: Vec<u8>,
+        /// The caller must pass this to [`StatementMap::verify`] if no row is written.
+        change: Option<Box<PlannedChange>>,
     },
+    /// A write without a row has valid values. The client now gets this CommandComplete.
+    Verified(Vec<u8>),
     /// The template has been judged. The caller must now fall back, or fail the attempt.
     Judged(TemplateId, Result<Proof, Obstacle>),
 }
@@ -133,6 +179,11 @@ pub enum AttemptError {
     Failed(TemplateId),
     /// The attempt has ended, and the client gets this error of [`StatementMap::fail_attempt`].
     Deferred(Vec<u8>),
+    /// The attempt has ended, and the error answers the client's Bind, or its Sync after a write.
+    Own,
+    /// The attempt has ended, and the error says nothing about the values of a write that is
+    /// committed. The client gets this CommandComplete.
+    Ignored(Vec<u8>),
     /// The attempt could not be taken back, and the original is on its way.
     Unrecoverable,
 }
@@ -161,6 +212,24 @@ impl Attempt {
         frontend::sync(out);
         Some(AttemptOutcome::Judged(self.id, Err(obstacle?)))
     }
+
+    /// Sends the Parse and the Bind with which the original begins.
+    #[cold]
+    fn bind_original(&mut self, out: &mut Vec<u8>) {
+        let Stage::Ending(complete) = std::mem::replace(&mut self.stage, Stage::Undoing) else {
+            unreachable!("the write has ended");
+        };
+        let mut rest = &self.replaced.messages[..];
+        while let Ok(Some(message)) = frame::decode(rest, usize::MAX)
+            && matches!(message.tag, b'P' | b'B')
+        {
+            out.extend_from_slice(&rest[..message.size()]);
+            rest = &rest[message.size()..];
+        }
+        frontend::close(out, Target::Portal, b"");
+        frontend::sync(out);
+        (self.stage, self.due) = (Stage::Verifying(complete), 2);
+    }
 }
 
 impl Replaced {
@@ -174,8 +243,8 @@ impl Stage {
     #[inline]
     fn counts(&self, message: u8) -> bool {
         match self {
-            Self::Binding(_) | Self::Explaining(..) => ends_command(message),
-            Self::Inspecting(_) | Self::Undoing => message == tag::READY,
+            Self::Binding(_) | Self::Explaining(..) | Self::Verifying(_) => ends_command(message),
+            Self::Inspecting(_) | Self::Undoing | Self::Ending(_) => message == tag::READY,
             Self::Failing(_) => false,
         }
     }
@@ -188,7 +257,7 @@ impl Stage {
             Self::Binding(binding) => binding.add_row(body),
             Self::Inspecting(inquiry) => inquiry.tables.add_row(&values()),
             Self::Explaining(_, explanation, _) => explanation.add_row(&values()),
-            Self::Undoing | Self::Failing(_) => {}
+            Self::Undoing | Self::Failing(_) | Self::Ending(_) | Self::Verifying(_) => {}
         }
     }
 
@@ -202,7 +271,9 @@ impl Stage {
                 }
             }
             Self::Inspecting(inquiry) | Self::Explaining(inquiry, ..) => inquiry.has_notice = true,
-            Self::Undoing | Self::Failing(_) => {}
+            // The notices of the commit follow the command's tag.
+            Self::Ending(answer) if answer.len() < MAX_NOTICES => answer.extend_from_slice(notice),
+            Self::Undoing | Self::Failing(_) | Self::Ending(_) | Self::Verifying(_) => {}
         }
     }
 }
@@ -210,13 +281,16 @@ impl Stage {
 impl Binding {
     #[inline]
     fn add_row(&mut self, body: &[u8]) {
-        let Some((_, state)) = &mut self.states else {
-            self.analyzed = xxh3_64(body.get(ROW_HEADER..).unwrap_or_default());
+        let Some(new) = &mut self.new else {
+            self.analyzed = Some(xxh3_64(body.get(ROW_HEADER..).unwrap_or_default()));
             return;
         };
-        if let Ok([Some(oid), Some(version), size, Some(now)]) = decode_data_row(body).as_deref() {
-            state.add(oid, version, *size);
-            self.analyzed = xxh3_64(now);
+        if let Ok([Some(oid), Some(version), size, Some(now), Some(loaded)]) =
+            decode_data_row(body).as_deref()
+        {
+            new.present.add(oid, version, *size);
+            new.mark = (new.has_one_table).then(|| TableMark::new(new.present, loaded));
+            self.analyzed = Some(xxh3_64(now));
         }
     }
 }
@@ -242,6 +316,13 @@ impl StatementMap<'_> {
         self.held.plans.find(read, on)
     }
 
+    /// The table of the template's plan, if that has only one.
+    #[inline]
+    #[must_use]
+    pub fn table_of_plan(&self, id: TemplateId) -> Option<TableMark> {
+        self.held.plans.mark(id.hash)
+    }
+
     /// Runs `read` with the plan whose statements have these `numbers`.
     #[inline]
     pub fn reuse_plan(
@@ -252,13 +333,14 @@ impl StatementMap<'_> {
         replaced: Replaced,
     ) {
         let mut commands = self.begin_attempt(out, &replaced);
-        let name = ServerName::of(numbers.read);
-        frontend::bind(commands.out, b"", &name, &read.template.arguments);
-        if let Some(check) = numbers.type_check {
-            frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
+        commands.bind(numbers.read, &read.template.arguments);
+        if replaced.guard != Guard::Needless {
+            if let Some(check) = numbers.type_check {
+                frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
+            }
+            commands.run(&ServerName::of(numbers.check), NO_VALUES);
         }
-        commands.run(&ServerName::of(numbers.check), NO_VALUES);
-        self.execute(commands, read.id, (numbers, None), replaced);
+        self.execute(commands, read, (numbers, None), replaced);
     }
 
     /// Runs `read` as a new named statement, for which [`Self::find_plan`] has found room. The
@@ -274,12 +356,7 @@ impl StatementMap<'_> {
         let mut commands = self.begin_attempt(out, &replaced);
         let template = read.template;
         let number = commands.prepare(&template.sql, &template.types);
-        frontend::bind(
-            commands.out,
-            b"",
-            &ServerName::of(number),
-            &template.arguments,
-        );
+        commands.bind(number, &template.arguments);
         let numbers = Numbers {
             read: number,
             check: commands.prepare(proof.check.as_bytes(), b""),
@@ -289,7 +366,13 @@ impl StatementMap<'_> {
         let states = (plans.states).get_or_insert_with(|| commands.prepare(STATES.as_bytes(), b""));
         commands.run(&ServerName::of(*states), &proof.state_arguments);
         plans.add(read, proof, numbers, now);
-        self.execute(commands, read.id, (numbers, Some(proof.state)), replaced);
+        let new = NewPlan {
+            proved: proof.state,
+            present: StateHash::default(),
+            has_one_table: proof.has_one_table,
+            mark: None,
+        };
+        self.execute(commands, read, (numbers, Some(new)), replaced);
     }
 
     /// Asks whether the plan of `read` may be kept.
@@ -318,40 +401,41 @@ impl StatementMap<'_> {
         for number in self.held.plans.ended.drain(..) {
             commands.close(number);
         }
-        if replaced.is_in_transaction {
+        if replaced.guard == Guard::Savepoint {
             commands.run_text(SAVEPOINT, NO_VALUES);
         }
         commands
     }
 
-    /// Runs the bound read. A new plan comes with the state that its tables must have.
+    /// Runs the bound statement.
     #[inline]
     fn execute(
         &mut self,
         mut commands: Commands<'_>,
-        id: TemplateId,
-        (numbers, proved_state): (Numbers, Option<StateHash>),
+        read: &FrequentRead<'_>,
+        (numbers, new): (Numbers, Option<NewPlan>),
         replaced: Replaced,
     ) {
-        if replaced.is_in_transaction {
+        if replaced.guard == Guard::Savepoint {
             commands.run_text(RELEASE, NO_VALUES);
         }
         let Commands { out, due } = commands;
         frontend::describe(out, Target::Portal, b"");
         frontend::execute(out, b"", 0);
         // A Query leaves no portal, which would hold its snapshot and keep DDL from its tables.
-        if replaced.is_in_transaction && replaced.is_query() {
+        if replaced.guard != Guard::Sync && replaced.is_query() {
             frontend::close(out, Target::Portal, b"");
         }
         frontend::sync(out);
         let stage = Stage::Binding(Binding {
             numbers,
-            states: proved_state.map(|state| (state, StateHash::default())),
-            analyzed: 0,
+            new,
+            analyzed: None,
+            is_change: read.template.parameters.write == Some(WriteKind::Change),
             notices: None,
         });
         self.push_attempt(Attempt {
-            id,
+            id: read.id,
             replaced,
             due,
             stage,
@@ -361,6 +445,18 @@ impl StatementMap<'_> {
     fn push_attempt(&mut self, attempt: Attempt) {
         let attempt = OnSuccess::Attempt(Box::new(attempt));
         (self.due).push(PendingResponse::own(Expects::OwnCommands, attempt));
+    }
+
+    /// Verifies the values of a write that has found no row. Its Execute has been answered with the
+    /// message `complete`, which the client must not get yet.
+    #[cold]
+    pub fn verify(&mut self, change: PlannedChange, complete: &[u8]) {
+        self.due.insert_attempt(Attempt {
+            id: change.id,
+            replaced: change.replaced,
+            due: 1,
+            stage: Stage::Ending(complete.into()),
+        });
     }
 
     /// Takes a message of the attempt that is due next, other than an error. `whole` is the message,
@@ -390,43 +486,77 @@ impl StatementMap<'_> {
                 inquiry.judge(explanation),
             )),
             Stage::Failing(_) => None,
-            Stage::Binding(_) | Stage::Undoing => {
-                let attempt = self.due.take_attempt()?;
-                let Stage::Binding(binding) = attempt.stage else {
-                    return None;
-                };
-                Some(self.on_bound(attempt.id, binding))
+            Stage::Ending(_) => {
+                attempt.bind_original(out);
+                None
+            }
+            Stage::Binding(_) | Stage::Undoing | Stage::Verifying(_) => {
+                let Attempt {
+                    id,
+                    replaced,
+                    stage,
+                    ..
+                } = *self.due.take_attempt()?;
+                match stage {
+                    Stage::Binding(binding) => Some(self.on_bound(id, binding, replaced)),
+                    Stage::Verifying(complete) => Some(AttemptOutcome::Verified(complete)),
+                    _ => None,
+                }
             }
         }
     }
 
     #[inline]
-    fn on_bound(&mut self, id: TemplateId, binding: Binding) -> AttemptOutcome {
+    fn on_bound(&mut self, id: TemplateId, binding: Binding, replaced: Replaced) -> AttemptOutcome {
         let plans = &mut self.held.plans;
         let is_unchanged = plans.begin(id.hash, binding.numbers, binding.analyzed);
-        let plan = match binding.states {
+        let plan = match binding.new {
             _ if binding.notices.is_some() => PlanUse::WithNotices,
-            Some((proved, present)) if proved == present => PlanUse::New,
+            Some(new) if new.proved == new.present => PlanUse::New,
             Some(_) => PlanUse::Unproved,
             None if is_unchanged => PlanUse::Reused,
             None => PlanUse::Replanned,
         };
+        if let Some(mark) = binding.new.and_then(|new| new.mark) {
+            plans.set_mark(id.hash, binding.numbers, mark);
+        }
         match plan {
             PlanUse::New | PlanUse::Replanned => {}
             PlanUse::Reused => self.due.note_reused_plan(),
             PlanUse::Unproved | PlanUse::WithNotices => plans.end(id.hash),
         }
-        let notices = binding.notices.unwrap_or_default();
-        AttemptOutcome::Bound { id, plan, notices }
+        AttemptOutcome::Bound {
+            id,
+            plan,
+            notices: binding.notices.unwrap_or_default(),
+            change: (binding.is_change).then(|| Box::new(PlannedChange { id, replaced })),
+        }
     }
 
-    /// Takes an error with this `message` while an attempt is due next.
+    /// Takes an error with this SQLSTATE `code` and `message` while an attempt is due next.
     #[cold]
-    pub fn on_attempt_error(&mut self, message: &str) -> AttemptError {
+    pub fn on_attempt_error(&mut self, code: &str, message: &str) -> AttemptError {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
         let plans = &mut self.held.plans;
         match &mut attempt.stage {
-            Stage::Binding(Binding { states: None, .. }) => {
+            Stage::Binding(_) if attempt.replaced.guard == Guard::Needless => {
+                plans.end(attempt.id.hash);
+                self.due.take_attempt();
+                AttemptError::Own
+            }
+            // A trigger may have stored something in place of the row, and that is committed.
+            Stage::Verifying(complete)
+                if attempt.replaced.guard == Guard::Sync && !code.starts_with(DATA_EXCEPTION) =>
+            {
+                let complete = std::mem::take(complete);
+                self.due.take_attempt();
+                AttemptError::Ignored(complete)
+            }
+            Stage::Ending(_) | Stage::Verifying(_) => {
+                self.due.take_attempt();
+                AttemptError::Own
+            }
+            Stage::Binding(Binding { new: None, .. }) => {
                 // A reload or a revoked right would fail the other plans too, each with a line in the log.
                 if message.contains(OUTDATED) {
                     plans.end_all();
@@ -459,7 +589,7 @@ impl StatementMap<'_> {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
         // The server skips the rest of the attempt, and answers its Sync.
         (attempt.stage, attempt.due) = (Stage::Undoing, 1);
-        if attempt.replaced.is_in_transaction {
+        if attempt.replaced.guard == Guard::Savepoint {
             frontend::query(out, UNDO);
             attempt.due += 1;
         }
@@ -471,7 +601,7 @@ impl StatementMap<'_> {
     #[cold]
     pub fn fail_attempt(&mut self, out: &mut Vec<u8>, error: Vec<u8>) -> Option<Vec<u8>> {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
-        if attempt.replaced.is_in_transaction {
+        if attempt.replaced.guard == Guard::Savepoint {
             frontend::query(out, FAIL);
             attempt.stage = Stage::Failing(error);
             return None;

@@ -6,10 +6,10 @@
 use quorumsql_wire::sql::{Lexeme, LexemeKind};
 
 /// The keywords that a parenthesis or a string may follow.
-const KEYWORDS: &str = "all and any array as between both by case cast cube distinct else escape \
-    except exists filter first for from group grouping having ilike in intersect join lateral \
-    leading like limit materialized next not offset on only or over placing rollup row select sets \
-    some symmetric then to trailing union using values when where zone";
+const KEYWORDS: &str = "all and any array as between both by case cast conflict cube distinct else \
+    escape except exists filter first for from group grouping having ilike in intersect join lateral \
+    leading like limit materialized next not offset on only or over placing returning rollup row \
+    select set sets some symmetric then to trailing union using values when where zone";
 /// The first or last words of types, such as both of `character varying`.
 const TYPES: &str = "bigint bit bool boolean bpchar bytea char character cidr date daterange \
     decimal double float float4 float8 inet int int2 int4 int4range int8 int8range integer \

@@ -15,9 +15,12 @@ pub(super) struct Commands<'a> {
     pub(super) due: usize,
 }
 
-/// Whether a server's message ends the answer to an Execute or a Close.
+/// Whether a server's message ends the answer to a Bind, an Execute or a Close.
 pub(super) fn ends_command(message: u8) -> bool {
-    matches!(message, tag::COMMAND_COMPLETE | tag::CLOSE_COMPLETE)
+    matches!(
+        message,
+        tag::BIND_COMPLETE | tag::COMMAND_COMPLETE | tag::CLOSE_COMPLETE
+    )
 }
 
 /// The rest of a Bind with these text `values`, whose results are text.
@@ -43,12 +46,18 @@ impl<'a> Commands<'a> {
         number
     }
 
+    /// Binds the statement with this `number` to the unnamed portal.
+    pub(super) fn bind(&mut self, number: u64, arguments: &[u8]) {
+        frontend::bind(self.out, b"", &ServerName::of(number), arguments);
+        self.due += 1;
+    }
+
     /// Runs a prepared `statement`, and closes its portal, which would last as long as the transaction.
     pub(super) fn run(&mut self, statement: &[u8], arguments: &[u8]) {
         frontend::bind(self.out, OWN_PORTAL, statement, arguments);
         frontend::execute(self.out, OWN_PORTAL, 0);
         frontend::close(self.out, Target::Portal, OWN_PORTAL);
-        self.due += 2;
+        self.due += 3;
     }
 
     /// Runs `sql` as the unnamed statement.

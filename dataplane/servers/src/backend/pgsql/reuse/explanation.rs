@@ -7,8 +7,11 @@ use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
 
 use super::Obstacle;
 use super::commands::Commands;
+use super::outline::Parameters;
 use super::tables::Tables;
-use super::template::{NO_VALUES, Parameters, Template, parameter_bit};
+use super::template::{NO_VALUES, Template};
+use super::tokens::parameter_bit;
+use super::write::WriteKind;
 use crate::backend::pgsql::prepared::ServerName;
 
 /// Keeps the `EXPLAIN` from loading the compiler.
@@ -29,16 +32,19 @@ const SCANS: [&str; 4] = [
 ];
 /// The beginnings of the other steps that a plan may have. `Hash` also stands for `Hash Left Join`
 /// and `HashAggregate`, for example.
-const STEPS: [&str; 21] = [
+const STEPS: [&str; 25] = [
     "Aggregate",
     "Append",
     "Bitmap",
     "CTE Scan",
+    "Delete on",
     "Gather",
     "Group",
     "Hash",
     "Incremental Sort",
+    "Insert on",
     "Limit",
+    "LockRows",
     "Materialize",
     "Memoize",
     "Merge",
@@ -49,6 +55,7 @@ const STEPS: [&str; 21] = [
     "Sort",
     "Subquery Scan",
     "Unique",
+    "Update on",
     "Values Scan",
     "WindowAgg",
 ];
@@ -56,18 +63,6 @@ const STEPS: [&str; 21] = [
 const MAX_MEMORY: usize = 1 << 20;
 /// The bytes of a table that the planner may read whole, where it would otherwise look a row up.
 const TINY_TABLE: u64 = 16 * 1024;
-/// The planning time, in milliseconds, from which reuse is worth a savepoint. A read of one table
-/// takes less, and a join of three more.
-const DEAR_PLANNING: f64 = 0.15;
-
-/// The costs of a plan that may be kept.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Costs {
-    /// The server takes long to plan the statement.
-    pub(super) is_dear: bool,
-    /// The estimated bytes of the server's memory.
-    pub(super) memory: usize,
-}
 
 /// The server's plan for one template.
 #[derive(Debug)]
@@ -111,11 +106,7 @@ impl Explanation {
             ),
         };
         let name = ServerName::of(number);
-        let explain = [
-            b"EXPLAIN (VERBOSE, SUMMARY) EXECUTE ",
-            &*name,
-            values.as_bytes(),
-        ];
+        let explain = [b"EXPLAIN (VERBOSE) EXECUTE ", &*name, values.as_bytes()];
         commands.run_text(settings, NO_VALUES);
         commands.run_text(&explain.concat(), NO_VALUES);
         commands.close(number);
@@ -146,25 +137,18 @@ impl Explanation {
         24 * 1024 + 30 * self.length + 50 * self.size
     }
 
-    pub(super) fn judge(&self, tables: &Tables) -> Result<Costs, Obstacle> {
+    /// Returns the plan's [memory](Self::memory), if the plan may be kept.
+    pub(super) fn judge(&self, tables: &Tables) -> Result<usize, Obstacle> {
         if self.memory() > MAX_MEMORY {
             return Err(Obstacle::TooLarge);
         }
-        let millis = |line: &String| {
-            let millis = line.strip_prefix("Planning Time: ")?.strip_suffix(" ms")?;
-            millis.parse::<f64>().ok()
-        };
-        let millis = (self.lines.iter().find_map(millis)).ok_or(Obstacle::UnknownStep)?;
         let steps = (self.lines).chunk_by(|_, next| !next.trim_start().starts_with("->"));
         let steps: Option<Vec<_>> = steps.map(|lines| Step::read(lines, tables)).collect();
-        let steps = steps.ok_or(Obstacle::UnknownStep)?;
+        let steps = (steps.filter(|steps| !steps.is_empty())).ok_or(Obstacle::UnknownStep)?;
         if self.parameters.count > 0 && !suits_all_values(&steps, self.parameters) {
             return Err(Obstacle::NoUniqueKey);
         }
-        Ok(Costs {
-            is_dear: millis >= DEAR_PLANNING,
-            memory: self.memory(),
-        })
+        Ok(self.memory())
     }
 }
 
@@ -178,7 +162,8 @@ fn suits_all_values(steps: &[Step<'_>], parameters: Parameters) -> bool {
         (step.scan.as_ref().and_then(|scan| scan.key_from.as_ref())).is_some_and(Vec::is_empty)
     };
     let are_only_in_lookups = (steps.iter()).all(|step| step.parameters == 0 || is_lookup(step));
-    are_only_in_lookups && !parameters.has_limit || follows_only_keys(steps)
+    let needs_keys = parameters.has_limit || parameters.write == Some(WriteKind::Change);
+    are_only_in_lookups && !needs_keys || follows_only_keys(steps)
 }
 
 /// Whether the plan starts from lookups, and reaches each other table by a unique key. A tiny table
@@ -293,7 +278,7 @@ mod tests {
     const U_OF_T: &str = "-> Index Scan using u_pkey on s.u x\n Index Cond: (x.id = t.u)";
     const TINY: &str = "-> Index Scan using tiny_pkey on s.tiny";
 
-    fn judge(keys: u64, has_limit: bool, plan: &str, millis: &str) -> Result<Costs, Obstacle> {
+    fn judge(parameters: Parameters, plan: &str) -> Result<usize, Obstacle> {
         let tables = Tables::of(
             &[("t", None), ("u", Some("32768")), ("tiny", Some("8192"))],
             &[
@@ -304,11 +289,7 @@ mod tests {
             ],
         );
         let mut explanation = Explanation {
-            parameters: Parameters {
-                count: keys.count_ones() as usize + usize::from(has_limit),
-                keys,
-                has_limit,
-            },
+            parameters,
             length: 100,
             lines: Vec::new(),
             size: 0,
@@ -321,12 +302,17 @@ mod tests {
             };
             explanation.add_row(&[Some(format!("{line}{costs}").as_bytes())]);
         }
-        explanation.add_row(&[Some(format!("Planning Time: {millis} ms").as_bytes())]);
         explanation.judge(&tables)
     }
 
     fn is_proved(keys: u64, has_limit: bool, plan: &str) -> bool {
-        match judge(keys, has_limit, plan, "0.050") {
+        let parameters = Parameters {
+            count: keys.count_ones() as usize + usize::from(has_limit),
+            keys,
+            has_limit,
+            write: None,
+        };
+        match judge(parameters, plan) {
             Ok(_) => true,
             Err(Obstacle::NoUniqueKey) => false,
             Err(other) => panic!("{other:?}: {plan}"),
@@ -400,13 +386,41 @@ mod tests {
             ("-> Seq Scan on other.u", Obstacle::UnknownStep),
             (&long, Obstacle::TooLarge),
         ] {
-            assert_eq!(judge(0, false, plan, "0.050"), Err(expected));
+            assert_eq!(judge(Parameters::default(), plan), Err(expected));
         }
     }
 
     #[test]
-    fn the_planning_time_tells_whether_a_plan_is_dear() {
-        let is_dear = |millis| judge(0, false, ALL_OF_U, millis).unwrap().is_dear;
-        assert_eq!(["0.050", "0.400"].map(is_dear), [false, true]);
+    fn a_write_adds_one_row_or_selects_its_rows_by_a_unique_key() {
+        use WriteKind::{Change, Insert};
+        for (kind, keys, plan, expected) in [
+            (
+                Insert,
+                0,
+                "-> Insert on s.t\n-> Result\n Output: $1, $2".into(),
+                true,
+            ),
+            (
+                Change,
+                1,
+                format!("-> Update on s.t\n{BY_ID}\n Output: $2"),
+                true,
+            ),
+            (
+                Change,
+                0,
+                format!("-> Update on s.u\n{ALL_OF_U}\n Output: $2"),
+                false,
+            ),
+            (Change, 0, format!("-> Delete on s.tiny\n{TINY}"), false),
+        ] {
+            let parameters = Parameters {
+                count: 2,
+                keys,
+                has_limit: false,
+                write: Some(kind),
+            };
+            assert_eq!(judge(parameters, &plan).is_ok(), expected, "{plan}");
+        }
     }
 }

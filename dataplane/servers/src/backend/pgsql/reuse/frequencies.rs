@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::outline::Outline;
 use super::patterns::Patterns;
-use super::template::Outline;
 use super::{Proof, SentRead, Template, TemplateId};
 
 /// The number of counters.
@@ -59,8 +59,6 @@ pub struct Occasion {
     pub threshold: u32,
     /// The time, in microseconds.
     pub now: u64,
-    /// The read is part of a transaction block.
-    pub is_in_transaction: bool,
 }
 
 /// How a frequent read is to run.
@@ -89,14 +87,14 @@ impl Frequencies {
         if let Some(Verdict::Unproved) = self.count(family, on)
             && let Some((hash, template, verdict)) = self.count_by_keys(read, digest, family, on)
         {
-            return Choice::new((hash, digest), template, verdict, on);
+            return Choice::new((hash, digest), template, verdict);
         }
         if read.values > 0 || !read.types.is_empty() {
             return None;
         }
         let hash = xxh3_64_with_seed(read.sql, on.seed);
         let verdict = self.count(hash, on)?;
-        Choice::new((hash, digest), Template::identical(read), verdict, on)
+        Choice::new((hash, digest), Template::identical(read), verdict)
     }
 
     /// The template for all values of the read's keys, if it is frequent and not unfit.
@@ -199,15 +197,9 @@ impl Frequencies {
 
 impl<'a> Choice<'a> {
     #[inline]
-    fn new(
-        (hash, digest): (u64, u64),
-        template: Template<'a>,
-        verdict: Verdict,
-        on: Occasion,
-    ) -> Option<Self> {
+    fn new((hash, digest): (u64, u64), template: Template<'a>, verdict: Verdict) -> Option<Self> {
         let proof = match verdict {
             Verdict::Unfit | Verdict::Proving => return None,
-            Verdict::Proved(proof) if on.is_in_transaction && !proof.costs.is_dear => return None,
             Verdict::Proved(proof) => Some(proof),
             Verdict::Unproved => None,
         };
@@ -234,7 +226,6 @@ mod tests {
             seed: 0,
             threshold,
             now,
-            is_in_transaction: false,
         }
     }
 
@@ -288,29 +279,19 @@ mod tests {
     }
 
     #[test]
-    fn every_template_needs_a_proof_and_a_transaction_a_dear_one() {
+    fn every_template_needs_a_proof() {
         let read = SentRead::query(b"SELECT 1 FROM t WHERE a = 1");
-        let outside = at(0, 1);
-        let inside = Occasion {
-            is_in_transaction: true,
-            ..outside
-        };
+        let on = at(0, 1);
         let mut all = Frequencies::default();
-        let hash = all.choose(read, 1, outside).unwrap().id.hash;
+        let hash = all.choose(read, 1, on).unwrap().id.hash;
         all.begin_proof(hash, 0);
-        assert!(all.choose(read, 1, outside).is_none());
-        let mut choose = |is_dear: Option<bool>, on| {
-            all.judge(
-                hash,
-                is_dear.map(|is_dear| Proof::with_costs(is_dear, 0)),
-                0,
-            );
+        assert!(all.choose(read, 1, on).is_none());
+        let mut choose = |proof| {
+            all.judge(hash, proof, 0);
             let choice = all.choose(read, 1, on)?;
             Some((choice.id.has_keys, choice.proof.is_some()))
         };
-        assert_eq!(choose(Some(false), outside), Some((true, true)));
-        assert_eq!(choose(Some(false), inside), None);
-        assert_eq!(choose(Some(true), inside), Some((true, true)));
-        assert_eq!(choose(None, outside), Some((false, false)));
+        assert_eq!(choose(Some(Proof::with_memory(0))), Some((true, true)));
+        assert_eq!(choose(None), Some((false, false)));
     }
 }

@@ -1,6 +1,7 @@
 //! Plan reuse: a frequent read runs as a named statement, so that the server neither parses nor
 //! plans it again. The statement is the very text, or a [`Template`] with parameters for the read's
-//! unique keys.
+//! unique keys. An unnamed `write` of one row runs in the same way, with its own text and values.
+//! Unless they name writes, the comments here say "read" for both.
 //!
 //! A kept plan must be as good as a new one. So each needs a [`Proof`] that it uses only what is
 //! known to be safe:
@@ -25,7 +26,7 @@
 //! | Anything else makes a plan worse. | A plan lasts five seconds, and ends at its first slow execution (`plans`). |
 //!
 //! If the named form fails, the client's own messages run instead. In a transaction that takes a
-//! savepoint, which only a dear plan is worth.
+//! savepoint, unless the plan's table has passed a check there already ([`CheckedTables`]).
 //!
 //! [`Frequencies`] finds the frequent reads, and [`Budget`] keeps proofs and new plans from costing
 //! more than reuse saves. Nothing here does I/O or reads a clock.
@@ -33,28 +34,33 @@
 mod attempt;
 mod budget;
 mod built_in;
+mod checked;
 mod commands;
 mod explanation;
 mod frequencies;
 mod obstacle;
+mod outline;
 mod patterns;
 mod plans;
 mod proof;
 mod tables;
 mod template;
+mod tokens;
+mod write;
 
 use std::sync::Arc;
 
 use super::settings::Parameters;
 use crate::sharing::SchemaVersion;
 
-pub use attempt::{Attempt, AttemptError, AttemptOutcome, PlanUse, Replaced};
+pub use attempt::{Attempt, AttemptError, AttemptOutcome, Guard, PlanUse, PlannedChange, Replaced};
 pub use budget::Budget;
+pub use checked::{CheckedTables, TableMark};
 pub use frequencies::{Choice, Frequencies, Occasion};
 pub use obstacle::{Obstacle, may_qualify};
 pub(super) use plans::Plans;
 pub use plans::{Availability, MIN_USES, Numbers};
-pub use proof::{PlanVerdicts, Proof, Proved};
+pub use proof::{PlanVerdicts, Proof};
 pub use template::{SentRead, Template};
 
 /// A read, with everything that its plan depends on besides the connection's user and database.

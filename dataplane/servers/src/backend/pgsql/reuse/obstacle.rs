@@ -1,11 +1,12 @@
 //! The reasons against a kept plan, and the tests of a text. Sessions and `EXPLAIN RULES` both ask here.
 
-use quorumsql_wire::sql::{Dialect, LexemeKind, StatementFacts, lexemes};
+use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, StatementFacts, lexemes};
 
 use super::built_in::uses_only_listed;
-use super::template::has_only_keys;
+use super::outline::Outline;
+use super::tokens::Tokens;
+use super::write::{self, WriteKind};
 use crate::backend::pgsql::prepared::TIME_LITERALS;
-use crate::pool::pipelining::is_lone_read;
 use crate::sharing::Catalog;
 
 /// The longest text that keeps a plan.
@@ -34,8 +35,27 @@ const VOLATILE_WORDS: [&str; 13] = [
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Obstacle {
     /// See [`may_qualify`].
-    #[error("it is not one plain read of a table, of up to 16 kB and with built-in functions only")]
-    NoPlainRead,
+    #[error(
+        "it is not one plain read or write of a table, of up to 16 kB and with built-in functions only"
+    )]
+    NotPlain,
+    /// A literal that became a parameter could be stored as another value, and logs would lack it.
+    #[error("it is a write without parameters")]
+    LiteralWrite,
+    /// See `write`.
+    #[error(
+        "it is no INSERT of one row, and no UPDATE or DELETE of one table by = or IN, or a value has a condition"
+    )]
+    ComplexWrite,
+    /// Their effects would be committed before a write without a row is verified.
+    #[error("it writes to a view, or to a table with a rule or a statement-level trigger")]
+    StatementTrigger,
+    /// Such an execution costs a second round trip.
+    #[error("it has lately found no row to write")]
+    NoRow,
+    /// See [`Template::has_failing_cast`](super::Template::has_failing_cast).
+    #[error("it casts a parameter to a type that may not take its value")]
+    FailingCast,
     /// One plan for all values may be much worse than a value's own.
     #[error("it has a parameter that is neither compared with a column by = or IN, nor a LIMIT")]
     Parameters,
@@ -75,7 +95,7 @@ pub enum Obstacle {
     RowSecurity,
     /// The plans of partitions are large, and those of other relations do not show their conditions.
     #[error(
-        "it reads a partitioned, inherited, foreign, temporary or system table, or a materialized view"
+        "it uses a partitioned, inherited, foreign, temporary or system table, or a materialized view"
     )]
     SpecialTable,
     /// The server turns a label into a constant, and keeps that when the label is renamed.
@@ -98,17 +118,26 @@ pub enum Obstacle {
     Failed,
 }
 
-/// Whether a text is a lone read that is not too long. Cheap enough for every statement.
+/// Whether a text is one read or write of a table, has no other effect, and is not too long. Cheap
+/// enough for every statement.
 #[inline]
 pub fn may_qualify(sql: &[u8], facts: &StatementFacts) -> bool {
-    is_lone_read(facts) && sql.len() <= MAX_TEXT
+    let uses_table = match facts.class {
+        StatementClass::Read => facts.names_table && !facts.writes,
+        StatementClass::LockingRead => facts.names_table,
+        StatementClass::Write => true,
+        _ => false,
+    };
+    let is_plain = facts.effects.is_empty() && facts.statements == 1 && !facts.is_uncertain;
+    uses_table && is_plain && sql.len() <= MAX_TEXT
 }
 
 impl Obstacle {
     /// The first reason against a plan for `sql` in a database with this `catalog`.
     pub fn find(sql: &[u8], facts: &StatementFacts, catalog: Option<&Catalog>) -> Option<Self> {
-        if !may_qualify(sql, facts) {
-            return Some(Self::NoPlainRead);
+        let has_write_verb = || ["INSERT", "UPDATE", "DELETE"].contains(&&*facts.verb());
+        if !may_qualify(sql, facts) || facts.class == StatementClass::Write && !has_write_verb() {
+            return Some(Self::NotPlain);
         }
         Self::in_text(sql).or_else(|| match catalog.filter(|catalog| catalog.is_read()) {
             None => Some(Self::UnreadCatalog),
@@ -125,8 +154,9 @@ impl Obstacle {
         };
         let mut before = None;
         let mut has_parameters = false;
-        let tokens: Vec<_> = lexemes(Dialect::Pgsql, sql).collect();
-        for lexeme in &tokens {
+        let tokens = Tokens::of(sql);
+        let is_write = WriteKind::of(&tokens).is_some();
+        for lexeme in &tokens.all {
             let text = sql
                 .get(lexeme.span.clone())
                 .unwrap_or(sql)
@@ -137,7 +167,7 @@ impl Obstacle {
             let is_disguised = text.starts_with("u&") || text.contains(['\n', '\r']);
             has_parameters |= lexeme.kind == LexemeKind::Symbol(b'$');
             match lexeme.kind {
-                _ if before.is_none() && !is_query => return Some(Self::NoPlainRead),
+                _ if before.is_none() && !is_query && !is_write => return Some(Self::NotPlain),
                 LexemeKind::String | LexemeKind::Quoted if is_disguised => {
                     return Some(Self::UnreadString);
                 }
@@ -153,10 +183,16 @@ impl Obstacle {
                 kind => before = Some(kind),
             }
         }
-        if has_parameters && !has_only_keys(sql) {
-            return Some(Self::Parameters);
-        }
-        (!uses_only_listed(sql, &tokens)).then_some(Self::NotListed)
+        let lacks_outline = has_parameters && Outline::of(sql).is_none();
+        // The columns behind a write's table would look like the arguments of a function.
+        let start = match write::target(&tokens).filter(|_| is_write) {
+            Some(_) if !has_parameters => return Some(Self::LiteralWrite),
+            Some(_) if lacks_outline => return Some(Self::ComplexWrite),
+            Some((_, last)) => last + 1,
+            None if lacks_outline => return Some(Self::Parameters),
+            None => 0,
+        };
+        (!uses_only_listed(sql, &tokens.all[start..])).then_some(Self::NotListed)
     }
 }
 
@@ -187,17 +223,25 @@ mod tests {
                 UnreadCatalog,
             ),
             ("SELECT * FROM t WHERE a = $1", UnreadCatalog),
-            ("SELECT 1", NoPlainRead),
-            ("TABLE t; TABLE t", NoPlainRead),
-            ("SELECT * FROM t FOR UPDATE", NoPlainRead),
-            ("SELECT * INTO u FROM t", NoPlainRead),
-            ("SELECT mine(a) FROM t", NoPlainRead),
-            ("SELECT nextval('s') FROM t", NoPlainRead),
-            ("WITH a AS (DELETE FROM t RETURNING *) TABLE a", NoPlainRead),
-            ("EXPLAIN SELECT * FROM t", NoPlainRead),
-            ("COPY (SELECT * FROM t) TO STDOUT", NoPlainRead),
-            ("FETCH 1 FROM c", NoPlainRead),
-            (&long, NoPlainRead),
+            ("SELECT * FROM t FOR UPDATE", UnreadCatalog),
+            (
+                "INSERT INTO s.t (a, b) VALUES ($1, now()) ON CONFLICT (a) DO NOTHING",
+                UnreadCatalog,
+            ),
+            ("UPDATE t SET a = $1 WHERE id = $2", UnreadCatalog),
+            ("UPDATE t SET a = 1 WHERE id = 2", LiteralWrite),
+            ("INSERT INTO t VALUES ($1), ($2)", ComplexWrite),
+            ("INSERT INTO t VALUES ($1, 'now')", TimeLiteral),
+            ("SELECT 1", NotPlain),
+            ("TABLE t; TABLE t", NotPlain),
+            ("SELECT * INTO u FROM t", NotPlain),
+            ("SELECT mine(a) FROM t", NotPlain),
+            ("SELECT nextval('s') FROM t", NotPlain),
+            ("WITH a AS (DELETE FROM t RETURNING *) TABLE a", NotPlain),
+            ("EXPLAIN SELECT * FROM t", NotPlain),
+            ("COPY (SELECT * FROM t) TO STDOUT", NotPlain),
+            ("FETCH 1 FROM c", NotPlain),
+            (&long, NotPlain),
             ("SELECT * FROM t WHERE a > $1", Parameters),
             ("SELECT * FROM t WHERE a = 'sad'::mood", NotListed),
             ("SELECT * FROM t WHERE a < 'NOW()'", TimeLiteral),

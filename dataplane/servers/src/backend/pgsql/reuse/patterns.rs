@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use quorumsql_config::intern::HashedMap;
 
-use super::template::{Literal, Outline, Parameters};
+use super::outline::{Literal, Outline, Parameters};
 
 /// The most patterns of one digest. Its texts may differ in a `LIMIT`, or in the length of a list.
 const MAX_VARIANTS: usize = 16;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorumsql_config::intern::HashedMap;
 
+use super::checked::TableMark;
 use super::tables::StateHash;
 use super::{FrequentRead, Occasion, Proof};
 use crate::backend::pgsql::settings::Parameters;
@@ -64,6 +65,8 @@ struct Plan {
     expires: u64,
     /// A hash of the time at which the server has analyzed the statements; `None` until it has told.
     analyzed: Option<u64>,
+    /// The plan's table, if it has only one; `None` until the server has confirmed its state.
+    mark: Option<TableMark>,
     /// The plan serves no further read, but keeps its place.
     is_spent: bool,
     uses: u32,
@@ -120,7 +123,7 @@ impl Plans {
         let is_paid = old.is_some_and(|plan| plan.uses >= PAID_USES);
         let of_others = self.memory - old.map_or(0, |plan| plan.memory);
         let has_room = (old.is_some() || self.by_hash.len() < MAX_PLANS)
-            && of_others + read.proof.map_or(0, |proof| proof.costs.memory) <= MAX_MEMORY;
+            && of_others + read.proof.map_or(0, |proof| proof.memory) <= MAX_MEMORY;
         if !has_room {
             Availability::None
         } else if is_paid {
@@ -157,9 +160,10 @@ impl Plans {
             settings: Arc::clone(read.settings),
             version: read.version,
             state: proof.state,
-            memory: proof.costs.memory,
+            memory: proof.memory,
             expires: now + LIFETIME,
             analyzed: None,
+            mark: None,
             is_spent: false,
             uses: 0,
             usual_time: 0,
@@ -172,19 +176,31 @@ impl Plans {
         debug_assert!(self.by_hash.len() <= MAX_PLANS && self.memory <= MAX_MEMORY);
     }
 
-    /// Notes that the plan with these `numbers` begins to run, and when the server has `analyzed` it.
-    /// Returns `false` if the server has analyzed it again, which spends it.
+    /// Notes that the plan with these `numbers` begins to run, and when the server has `analyzed` it
+    /// if it was asked. Returns `false` if the server has analyzed it again, which spends it.
     #[inline]
-    pub(super) fn begin(&mut self, hash: u64, numbers: Numbers, analyzed: u64) -> bool {
+    pub(super) fn begin(&mut self, hash: u64, numbers: Numbers, analyzed: Option<u64>) -> bool {
         // A pipeline's later read may have replaced the plan since this one was sent.
         let Some(plan) = (self.by_hash.get_mut(&hash)).filter(|plan| plan.numbers == numbers)
         else {
             return true;
         };
         self.running = Some(hash);
-        let is_unchanged = *plan.analyzed.get_or_insert(analyzed) == analyzed;
+        let is_unchanged = analyzed.is_none_or(|time| *plan.analyzed.get_or_insert(time) == time);
         plan.is_spent |= !is_unchanged;
         is_unchanged
+    }
+
+    /// Records the table of the new plan with these `numbers`.
+    pub(super) fn set_mark(&mut self, hash: u64, numbers: Numbers, mark: TableMark) {
+        if let Some(plan) = (self.by_hash.get_mut(&hash)).filter(|plan| plan.numbers == numbers) {
+            plan.mark = Some(mark);
+        }
+    }
+
+    #[inline]
+    pub(super) fn mark(&self, hash: u64) -> Option<TableMark> {
+        self.by_hash.get(&hash)?.mark
     }
 
     /// Notes the `time` of a statement that has ended.
@@ -275,7 +291,7 @@ mod tests {
     };
     static TEMPLATE: LazyLock<Template<'static>> =
         LazyLock::new(|| Template::identical(SentRead::query(b"TABLE t")));
-    static PROOF: LazyLock<Proof> = LazyLock::new(|| Proof::with_costs(false, 50_000));
+    static PROOF: LazyLock<Proof> = LazyLock::new(|| Proof::with_memory(50_000));
 
     fn read(hash: u64, settings: &Settings) -> FrequentRead<'_> {
         FrequentRead {
@@ -295,7 +311,6 @@ mod tests {
             seed: 0,
             threshold: 1,
             now,
-            is_in_transaction: false,
         }
     }
 
@@ -353,7 +368,7 @@ mod tests {
     #[test]
     fn plans_are_bounded_in_number_and_memory_and_only_stale_ones_make_room() {
         let settings = Settings::default();
-        let large = Proof::with_costs(false, MAX_MEMORY / 8);
+        let large = Proof::with_memory(MAX_MEMORY / 8);
         for (proof, limit) in [(&*PROOF, MAX_PLANS), (&large, 8)] {
             let read = |hash| FrequentRead {
                 proof: Some(proof),
@@ -385,7 +400,7 @@ mod tests {
         ] {
             let mut plans = with_plan(&own);
             for (analyzed, time) in [first, second] {
-                plans.begin(1, NUMBERS, analyzed);
+                plans.begin(1, NUMBERS, Some(analyzed));
                 plans.note_time(time);
             }
             assert_eq!(plans.find(&own, at(0)) == Planned(NUMBERS), is_kept);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::explanation::Costs;
 use super::tables::{StateHash, Tables};
 use super::{Obstacle, TemplateId};
 use crate::findings::Latest;
@@ -19,46 +18,36 @@ pub struct Proof {
     pub(super) state_arguments: Vec<u8>,
     /// See [`Tables::check`].
     pub(super) check: String,
-    pub(super) costs: Costs,
+    /// The estimated bytes of the server's memory for the plan.
+    pub(super) memory: usize,
+    pub(super) has_one_table: bool,
 }
 
 impl Proof {
-    pub(super) fn new(tables: &Tables, costs: Costs) -> Self {
+    pub(super) fn new(tables: &Tables, memory: usize) -> Self {
         Self {
             state: tables.state(),
             state_arguments: tables.arguments_of_states(),
             check: tables.check(),
-            costs,
+            memory,
+            has_one_table: tables.count() == 1,
         }
     }
 }
 
-/// Where a proved read reuses its plan.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Proved {
-    /// Planning takes less time than a savepoint would.
-    OutsideTransactions,
-    /// Also in transactions.
-    Everywhere,
-}
-
 /// The latest verdicts of all workers, by digest.
 #[derive(Debug, Default)]
-pub struct PlanVerdicts(Latest<(u64, bool), Result<Proved, Obstacle>>);
+pub struct PlanVerdicts(Latest<(u64, bool), Result<(), Obstacle>>);
 
 impl PlanVerdicts {
     /// Records the verdict on a template.
     pub fn note(&self, id: TemplateId, verdict: Result<&Proof, &Obstacle>) {
-        let verdict = match verdict {
-            Ok(proof) if proof.costs.is_dear => Ok(Proved::Everywhere),
-            Ok(_) => Ok(Proved::OutsideTransactions),
-            Err(obstacle) => Err(*obstacle),
-        };
+        let verdict = verdict.map(drop).map_err(|obstacle| *obstacle);
         self.0.note((id.digest, id.has_keys), verdict);
     }
 
     /// The verdict on the digest's template for all values if it `has_keys`, or on one of its texts.
-    pub fn of(&self, digest: u64, has_keys: bool) -> Option<Result<Proved, Obstacle>> {
+    pub fn of(&self, digest: u64, has_keys: bool) -> Option<Result<(), Obstacle>> {
         let (verdict, age) = self.0.get(&(digest, has_keys))?;
         (age <= MAX_AGE).then_some(verdict)
     }
@@ -66,7 +55,7 @@ impl PlanVerdicts {
 
 #[cfg(test)]
 impl Proof {
-    pub(in crate::backend::pgsql) fn with_costs(is_dear: bool, memory: usize) -> Self {
-        Self::new(&Tables::default(), Costs { is_dear, memory })
+    pub(in crate::backend::pgsql) fn with_memory(memory: usize) -> Self {
+        Self::new(&Tables::of(&[("t", None)], &[]), memory)
     }
 }

@@ -10,24 +10,28 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Obstacle;
 use super::commands::{Commands, arguments};
-use super::template::{Outline, Template};
+use super::outline::Outline;
+use super::template::Template;
 
 /// Three columns about the relation `c`: its OID, a text that changes with its definition, and its
 /// size if it had less than 8 MB at its last `ANALYZE`. The `xmax` shows a change even to a
 /// transaction whose snapshot is older.
 const STATE: &str = include_str!("state.sql");
 /// A row for each relation that the names in `$1` lead to: its [`STATE`], its name as `EXPLAIN` shows
-/// it, its schema if `$1` names it, a word for what is special about it, and the text of a view.
+/// it, its schema if `$1` names it, a word for what is special about it, the text of a view, and
+/// whether it has a rule or a statement-level trigger.
 ///
 /// `labels` stands for a column whose constants depend on the catalog, as those of an enum do: its
 /// type's input function is not `IMMUTABLE`, and not that of a built-in time or range.
 static TABLES: LazyLock<String> =
     LazyLock::new(|| include_str!("tables.sql").replace("$state", STATE));
-/// The [`STATE`] of the relations with the names in `$1` or the OIDs in `$2`, and the start of the
-/// transaction. The subqueries hide the values from the planner, so that it keeps this plan too.
+/// The [`STATE`] of the relations with the names in `$1` or the OIDs in `$2`, the start of the
+/// transaction, and the last reload of the configuration. The subqueries hide the values from the
+/// planner, so that it keeps this plan too.
 pub(super) static STATES: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT {STATE}, pg_catalog.now() FROM pg_catalog.pg_class c WHERE c.oid = ANY (ARRAY(\
+        "SELECT {STATE}, pg_catalog.now(), pg_catalog.pg_conf_load_time() \
+        FROM pg_catalog.pg_class c WHERE c.oid = ANY (ARRAY(\
         SELECT pg_catalog.to_regclass(name)::pg_catalog.oid FROM pg_catalog.unnest(\
         pg_catalog.string_to_array((SELECT $1::pg_catalog.text), pg_catalog.chr(1))) AS name\
         ) || (SELECT $2::pg_catalog.oid[]))"
@@ -52,6 +56,7 @@ pub(super) struct Tables {
     /// The names in the template, with `chr(1)` between them.
     names: String,
     has_string: bool,
+    is_write: bool,
     all: Vec<Table>,
     /// Each unique index, with its schema, and each of its columns.
     keys: Vec<(String, String)>,
@@ -107,6 +112,7 @@ impl Tables {
         Self {
             names,
             has_string: super::obstacle::has_string(&sql),
+            is_write: template.parameters.write.is_some(),
             ..Self::default()
         }
     }
@@ -130,6 +136,7 @@ impl Tables {
                 schema,
                 special,
                 view,
+                Some(has_statement_code),
             ] => {
                 match special {
                     None => {}
@@ -141,6 +148,9 @@ impl Tables {
                 }
                 if view.and_then(Obstacle::in_text).is_some() {
                     return Err(Obstacle::View);
+                }
+                if self.is_write && has_statement_code == b"t" {
+                    return Err(Obstacle::StatementTrigger);
                 }
                 self.state.add(oid, version, size);
                 self.all.push(Table {
@@ -162,6 +172,10 @@ impl Tables {
             1..=MAX_TABLES => None,
             _ => Some(Obstacle::TooLarge),
         })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
     }
 
     pub(super) fn find(&self, name: &str) -> Option<&Table> {
@@ -234,6 +248,7 @@ impl Tables {
                 Some("2"),
                 None,
                 None,
+                Some("f"),
             ];
             tables.add_row(&row.map(|value| value.map(str::as_bytes)));
         }

@@ -20,5 +20,6 @@ SELECT $state,
         FROM pg_catalog.pg_type e, pg_catalog.pg_proc p WHERE p.oid = e.typinput AND e.oid = (
           SELECT CASE WHEN typtype = 'd' THEN typbasetype WHEN typcategory = 'A' THEN typelem ELSE oid END
           FROM pg_catalog.pg_type WHERE oid = a.atttypid))) THEN 'labels' END,
-  CASE WHEN c.relkind = 'v' THEN pg_catalog.pg_get_viewdef(c.oid) END
+  CASE WHEN c.relkind = 'v' THEN pg_catalog.pg_get_viewdef(c.oid) END,
+  c.relhasrules OR EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND tgtype & 1 = 0)
 FROM pg_catalog.pg_class c WHERE c.oid = ANY (ARRAY(SELECT id FROM used))

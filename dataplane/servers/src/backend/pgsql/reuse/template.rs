@@ -5,19 +5,25 @@
 
 use core::fmt::NumBuffer;
 use std::borrow::Cow;
-use std::ops::Range;
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
+use super::outline::{INFERRED, Outline, Parameters};
+use super::tokens::Tokens;
 
 /// The most parameters of a template.
 const MAX_PARAMETERS: usize = u64::BITS as usize;
-/// The most elements of an `IN` list of keys. Each length needs its own plan.
-const MAX_LIST: usize = 16;
-const INT4: u32 = 23;
-const INT8: u32 = 20;
-/// Lets the server infer a parameter's type, as it does for a string.
-const INFERRED: u32 = 0;
+/// The OIDs of some types, each with the first words of the casts that take all of its values.
+const SAFE_CASTS: [(&[u32], &str); 9] = [
+    (&[21], "smallint int2"),
+    (&[21, 23], "integer int int4"),
+    (&[21, 23, 20], "bigint int8"),
+    (&[21, 23, 20, 1700], "numeric decimal"),
+    (&[25, 1043], "text varchar character"),
+    (&[1082], "date"),
+    (&[1114, 1184], "timestamp timestamptz"),
+    (&[2950], "uuid"),
+    (&[16], "boolean bool"),
+];
 /// The rest of a Bind without values, whose results are text.
 pub(super) const NO_VALUES: &[u8] = &[0; 6];
 
@@ -44,16 +50,6 @@ pub struct Template<'a> {
     pub(super) parameters: Parameters,
     /// The tables and views as the text names them. Empty without parameters.
     pub(super) tables: Arc<[String]>,
-}
-
-/// The roles of a template's parameters.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Parameters {
-    pub(super) count: usize,
-    /// One bit for each parameter that is compared with a column, the lowest for `$1`.
-    pub(super) keys: u64,
-    /// A parameter is a `LIMIT` or an `OFFSET`.
-    pub(super) has_limit: bool,
 }
 
 impl<'a> SentRead<'a> {
@@ -133,7 +129,7 @@ impl<'a> Template<'a> {
             parameters: Parameters {
                 count,
                 keys: u64::MAX >> (MAX_PARAMETERS - count),
-                has_limit: false,
+                ..Parameters::default()
             },
             tables: Arc::clone(&outline.tables),
         })
@@ -156,300 +152,49 @@ impl<'a> Template<'a> {
     /// The server keeps an inferred type when it analyzes a statement again, and would compare a
     /// `citext` column as `text`, or a `timestamp` with a `date`.
     pub(super) fn type_check(&self) -> Option<String> {
-        let declared = (self.types.chunks(4)).filter(|oid| **oid != INFERRED.to_be_bytes());
-        (declared.count() < self.parameters.count).then(|| {
+        self.has_inferred_type().then(|| {
             let aliased = |(index, table)| format!("{table} t{index}");
             let tables: Vec<_> = self.tables.iter().enumerate().map(aliased).collect();
             format!("SELECT * FROM {}", tables.join(", "))
         })
     }
-}
 
-/// Whether each parameter of `sql` stands where a key or a limit does.
-pub(super) fn has_only_keys(sql: &str) -> bool {
-    Outline::of(sql).is_some()
-}
-
-/// A literal that may be a key.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct Literal<'a> {
-    pub(super) span: Range<usize>,
-    /// The type that the server's parser gives the literal.
-    oid: u32,
-    value: &'a str,
-}
-
-impl<'a> Literal<'a> {
-    /// The `token` at the offset `start`, if it is an integer or a string without escapes.
-    pub(super) fn of(token: &'a str, start: usize) -> Option<Self> {
-        let (oid, value) = match token.parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_ok() => (INT4, token),
-            Ok(_) => (INT8, token),
-            Err(_) => {
-                let inner = token.strip_prefix('\'')?.strip_suffix('\'')?;
-                if inner.contains(['\'', '\\']) {
-                    return None;
-                }
-                (INFERRED, inner)
-            }
-        };
-        Some(Self {
-            span: start..start + token.len(),
-            oid,
-            value,
-        })
-    }
-}
-
-/// The tables of a query, and the values that its conditions compare with columns.
-#[derive(PartialEq, Eq, Debug, Default)]
-pub(super) struct Outline<'a> {
-    pub(super) tables: Arc<[String]>,
-    pub(super) literals: Vec<Literal<'a>>,
-    pub(super) parameters: Parameters,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Clause {
-    /// In `FROM`, where a table comes next.
-    BeforeTable,
-    AfterTable,
-    /// `WHERE` or `ON`.
-    Condition,
-    /// `LIMIT` or `OFFSET`.
-    Limit,
-    Other,
-}
-
-/// The state within one pair of parentheses.
-#[derive(Clone, Copy, Debug)]
-struct Level {
-    clause: Clause,
-    /// Keywords begin clauses here. In an expression they do not, as in `extract(day FROM at)`.
-    has_clauses: bool,
-    /// The level is part of an expression that the server may match with another, as it does with
-    /// those of `GROUP BY`. Two parameters never match.
-    is_in_expression: bool,
-}
-
-impl Level {
-    /// The level that a parenthesis opens.
-    fn open(&mut self) -> Self {
-        let inner = match self.clause {
-            Clause::BeforeTable | Clause::Condition => Self {
-                has_clauses: self.clause == Clause::BeforeTable,
-                ..*self
-            },
-            _ => Self {
-                clause: Clause::Other,
-                has_clauses: false,
-                is_in_expression: true,
-            },
-        };
-        if self.clause == Clause::BeforeTable {
-            self.clause = Clause::AfterTable;
-        }
-        inner
+    /// The declared type of the parameter with this index, from 0.
+    fn type_of(&self, index: usize) -> u32 {
+        let oid = self.types.as_chunks().0.get(index);
+        oid.map_or(INFERRED, |oid| u32::from_be_bytes(*oid))
     }
 
-    /// The clause that the token `at` begins, if any.
-    fn clause_of(self, text: &Tokens<'_>, at: usize) -> Option<Clause> {
-        const OTHERS: [&str; 9] = [
-            "group",
-            "having",
-            "window",
-            "order",
-            "union",
-            "intersect",
-            "except",
-            "fetch",
-            "values",
-        ];
-        let is = |word: &str| text.is(at, word);
-        let is_in_from = matches!(self.clause, Clause::AfterTable | Clause::Condition);
-        if !self.has_clauses {
-            None
-        } else if is_in_from && (is(",") || is("join"))
-            || self.clause == Clause::Other && is("from") && !text.is(at - 1, "distinct")
-        {
-            Some(Clause::BeforeTable)
-        } else if is("where") || is_in_from && is("on") {
-            Some(Clause::Condition)
-        } else if is("limit") || is("offset") {
-            Some(Clause::Limit)
-        } else {
-            OTHERS.into_iter().any(is).then_some(Clause::Other)
-        }
-    }
-}
-
-impl<'a> Outline<'a> {
-    /// `None` if a parameter is neither a key nor a limit, or if a name may be no table's.
-    pub(super) fn of(sql: &'a str) -> Option<Self> {
-        let (outline, has_with) = Self::read(sql)?;
-        (!has_with).then_some(outline)
+    fn has_inferred_type(&self) -> bool {
+        (0..self.parameters.count).any(|index| self.type_of(index) == INFERRED)
     }
 
-    /// The names of the tables and views in `sql`, among which may be those of its `WITH` queries.
-    pub(super) fn tables_of(sql: &'a str) -> Arc<[String]> {
-        Self::read(sql).map_or_else(Arc::default, |(outline, _)| outline.tables)
-    }
-
-    /// Also returns whether the text has a `WITH`.
-    fn read(sql: &'a str) -> Option<(Self, bool)> {
-        let mut has_with = false;
-        let text = Tokens {
-            sql,
-            all: lexemes(Dialect::Pgsql, sql).collect(),
-        };
-        let mut outline = Self::default();
-        let mut tables = Vec::new();
-        let mut outer = Vec::new();
-        let mut level = Level {
-            clause: Clause::Other,
-            has_clauses: false,
-            is_in_expression: false,
-        };
-        let mut at = 0;
-        while let Some(token) = text.all.get(at) {
-            let is_label = at > 0 && (text.is(at - 1, ".") || text.is(at - 1, "as"));
-            let compares = level.clause == Clause::Condition && !level.is_in_expression;
-            match token.kind {
-                LexemeKind::Symbol(b'(' | b'[') => {
-                    let inner = level.open();
-                    outer.push(std::mem::replace(&mut level, inner));
-                }
-                LexemeKind::Symbol(b')' | b']') => level = outer.pop()?,
-                LexemeKind::Symbol(b'$') if level.clause == Clause::Limit => {
-                    outline.add_parameter(text.text(at))?;
-                    outline.parameters.has_limit = true;
-                }
-                LexemeKind::Symbol(b'$') => return None,
-                LexemeKind::Word if is_label => {}
-                LexemeKind::Word if text.is(at, "with") => has_with = true,
-                LexemeKind::Word if text.is(at, "table") => {
-                    (level.clause, level.has_clauses) = (Clause::BeforeTable, true);
-                }
-                LexemeKind::Word if text.is(at, "select") => {
-                    (level.clause, level.has_clauses) = (Clause::Other, true);
-                }
-                LexemeKind::Word | LexemeKind::Quoted if level.clause == Clause::BeforeTable => {
-                    at = Self::add_table(&mut tables, &text, at, &mut level)?;
-                }
-                LexemeKind::Word | LexemeKind::Symbol(b',' | b'=') => {
-                    if let Some(values) = compares.then(|| text.compared_values(at)).flatten() {
-                        outline.add_keys(&text, values.clone())?;
-                        // The loop goes on behind the last value, or behind the list's parenthesis.
-                        at = values.end - usize::from(text.is(at, "="));
-                    } else if let Some(clause) = level.clause_of(&text, at) {
-                        level.clause = clause;
-                    }
-                }
-                _ => {}
-            }
-            at += 1;
-        }
-        outline.tables = tables.into();
-        Some((outline, has_with))
-    }
-
-    /// Takes the name that begins `at`, and returns its last token.
-    fn add_table(
-        tables: &mut Vec<String>,
-        text: &Tokens<'a>,
-        at: usize,
-        level: &mut Level,
-    ) -> Option<usize> {
-        if text.is(at, "only") || text.is(at, "lateral") {
-            return Some(at);
-        }
-        let last = if text.is(at + 1, ".") { at + 2 } else { at };
-        let name = &text.sql[text.all[at].span.start..text.all.get(last)?.span.end];
-        let is_function = text.is(last + 1, "(");
-        if !is_function && !tables.iter().any(|known| known == name) {
-            tables.push(name.into());
-        }
-        level.clause = Clause::AfterTable;
-        Some(last)
-    }
-
-    /// Takes every second of these tokens.
-    fn add_keys(&mut self, text: &Tokens<'a>, values: Range<usize>) -> Option<()> {
-        for at in values.step_by(2) {
-            if text.all[at].kind == LexemeKind::Symbol(b'$') {
-                self.parameters.keys |= self.add_parameter(text.text(at))?;
-            } else {
-                self.literals
-                    .extend(Literal::of(text.text(at), text.all[at].span.start));
-            }
-        }
-        Some(())
-    }
-
-    /// Counts a parameter such as `$2`, and returns its bit.
-    fn add_parameter(&mut self, token: &str) -> Option<u64> {
-        let bit = parameter_bit(token)?;
-        let number = bit.trailing_zeros() as usize + 1;
-        self.parameters.count = self.parameters.count.max(number);
-        Some(bit)
-    }
-}
-
-/// The bit in [`Parameters::keys`] of a parameter such as `$2`.
-pub(super) fn parameter_bit(token: &str) -> Option<u64> {
-    let number: u32 = token.strip_prefix('$')?.parse().ok()?;
-    1_u64.checked_shl(number.checked_sub(1)?)
-}
-
-struct Tokens<'a> {
-    sql: &'a str,
-    all: Vec<Lexeme>,
-}
-
-impl<'a> Tokens<'a> {
-    /// The token's bytes; empty beyond the end.
-    fn text(&self, at: usize) -> &'a str {
-        let span = self.all.get(at).map(|token| token.span.clone());
-        span.and_then(|span| self.sql.get(span)).unwrap_or("")
-    }
-
-    fn kind(&self, at: usize) -> Option<LexemeKind> {
-        self.all.get(at).map(|token| token.kind)
-    }
-
-    /// Whether the token is this keyword or symbol.
+    /// Whether an invalid value gives the error of the client's own text. A string that has become a
+    /// parameter does not: its error has no position.
     #[inline]
-    fn is(&self, at: usize, word: &str) -> bool {
-        (self.all.get(at)).is_some_and(|token| token.span.len() == word.len())
-            && self.text(at).eq_ignore_ascii_case(word)
+    pub fn has_original_errors(&self) -> bool {
+        matches!(self.sql, Cow::Borrowed(_)) || !self.has_inferred_type()
     }
 
-    /// The tokens from the first value to the last, if `at` is the operator of `column = value` or
-    /// of `column IN (value, …)`.
-    fn compared_values(&self, at: usize) -> Option<Range<usize>> {
-        use LexemeKind::{Number, Quoted, String, Symbol, Word};
-        let is_value = |at| matches!(self.kind(at), Some(Number | String | Symbol(b'$')));
-        if !matches!(self.kind(at - 1), Some(Word | Quoted)) || self.is(at - 1, "not") {
-            return None;
-        }
-        if self.is(at, "=") && is_value(at + 1) {
-            let is_whole = match self.all.get(at + 2) {
-                // `0x1F` and `1_000` are read as a number and a word.
-                Some(next) if next.kind == Word => next.span.start > self.all[at + 1].span.end,
-                Some(next) => matches!(next.kind, Symbol(b')' | b';' | b',')),
-                None => true,
+    /// Whether a read casts a parameter in a way that can fail. The server reports that when it plans
+    /// the client's text, but with a kept plan only if a row gets that far.
+    #[must_use]
+    pub fn has_failing_cast(&self) -> bool {
+        let sql = String::from_utf8_lossy(&self.sql);
+        let text = Tokens::of(&sql);
+        let may_fail = |at: usize| {
+            let Some((index, word)) = text.cast_parameter(at) else {
+                return false;
             };
-            return is_whole.then_some(at + 1..at + 2);
-        }
-        if !self.is(at, "in") || !self.is(at + 1, "(") {
-            return None;
-        }
-        let last = (at + 2..)
-            .step_by(2)
-            .take(MAX_LIST)
-            .take_while(|value| is_value(*value))
-            .find(|value| !self.is(value + 1, ","))?;
-        self.is(last + 1, ")").then_some(at + 2..last + 1)
+            let names = |words: &str| words.split(' ').any(|name| text.is(word, name));
+            let takes_all = match self.type_of(index) {
+                INFERRED => true,
+                oid => (SAFE_CASTS.iter()).any(|(oids, words)| oids.contains(&oid) && names(words)),
+            };
+            // A cast to a string with a length cuts the value, and a number's precision refuses it.
+            !takes_all || text.is(word + 1, "(") && !names("varchar character")
+        };
+        self.parameters.write.is_none() && (0..text.all.len()).any(may_fail)
     }
 }
 
@@ -549,6 +294,31 @@ mod tests {
         assert_eq!(roles("SELECT $1 FROM t WHERE a = $1", 1), None);
         assert_eq!(roles("SELECT * FROM t WHERE a > $1", 1), None);
         assert_eq!(roles("SELECT * FROM t WHERE a = $65", 65), None);
+        let cast = "SELECT * FROM t WHERE a = $1::TIMESTAMP WITH TIME ZONE AND b IN ($2::INT, $3::VARCHAR(9))";
+        assert_eq!(roles(cast, 3), Some((0b111, false)));
+        assert_eq!(roles("SELECT * FROM t WHERE a = $1::int + 1", 1), None);
+    }
+
+    #[test]
+    fn a_read_casts_its_parameters_only_in_ways_that_cannot_fail() {
+        for (cast, oid, may_fail) in [
+            ("BIGINT", 21_u32, false),
+            ("INTEGER", 23, false),
+            ("INTEGER", 20, true),
+            ("uuid", INFERRED, false),
+            ("uuid", 25, true),
+            ("VARCHAR(3)", INFERRED, false),
+            ("NUMERIC(3, 1)", INFERRED, true),
+        ] {
+            let sql = format!("SELECT 1 FROM t WHERE a = $1::{cast}");
+            let types = oid.to_be_bytes();
+            let read = SentRead {
+                values: 1,
+                types: &types,
+                ..SentRead::query(sql.as_bytes())
+            };
+            assert_eq!(by_keys(read).unwrap().has_failing_cast(), may_fail, "{sql}");
+        }
     }
 
     #[test]
@@ -559,6 +329,7 @@ mod tests {
                 "WITH a AS (TABLE s.t), b AS (SELECT FROM u) SELECT FROM a, v",
                 "s.t u a v",
             ),
+            ("SELECT FROM t a, u b FOR UPDATE OF a, b", "t u"),
             (
                 "SELECT (SELECT 1 FROM t) FROM u WHERE a IN (TABLE v) UNION TABLE w",
                 "t u v w",

@@ -12,8 +12,8 @@ use super::*;
 use crate::backend::pgsql::pending::Audience;
 use crate::backend::pgsql::prepared::{Registry, StatementText};
 use crate::backend::pgsql::reuse::{
-    AttemptOutcome, Availability, FrequentRead, Occasion, Proof, Replaced, SentRead, Template,
-    TemplateId,
+    AttemptOutcome, Availability, FrequentRead, Guard, Occasion, Proof, Replaced, SentRead,
+    Template, TemplateId,
 };
 
 const NAMES: &[&[u8]] = &[b"", b"", b"a", b"a", b"b"];
@@ -170,7 +170,7 @@ impl Request<'_> {
         now: u64,
         dice: &mut SeededRandom,
     ) -> bool {
-        let proof = Proof::with_costs(false, 0);
+        let proof = Proof::with_memory(0);
         let read = FrequentRead {
             id: TemplateId {
                 // Some texts share a hash.
@@ -186,11 +186,10 @@ impl Request<'_> {
             seed: 0,
             threshold: 1,
             now,
-            is_in_transaction: false,
         };
         let replaced = Replaced {
             messages: messages.concat(),
-            is_in_transaction: false,
+            guard: Guard::Sync,
         };
         let connection = &mut *self.connection;
         match (
@@ -224,7 +223,7 @@ impl Request<'_> {
     fn on_attempt_answer(&mut self, message: u8, body: &[u8]) {
         if message == tag::ERROR {
             self.connection.map(|mut map, out| {
-                map.on_attempt_error("");
+                map.on_attempt_error("", "");
                 map.fall_back(out);
             });
             return;
@@ -239,6 +238,7 @@ impl Request<'_> {
                 return connection.map(|mut map, out| map.fall_back(out));
             }
             Some(AttemptOutcome::Bound { notices, .. }) => notices,
+            Some(AttemptOutcome::Verified(_)) => unreachable!("the model has no writes"),
         };
         let mut map = StatementMap::new(&mut connection.held, &mut connection.due);
         while let Some(done) = map.answer_skipped(&mut answer) {
