@@ -17,8 +17,13 @@ use super::{Catalogs, CodeEffects, View};
 /// The most different statements of a record. A connection with more is closed.
 const MAX_STATEMENTS: usize = 256;
 
-/// A statement with its MySQL schema.
-type Recorded = (Box<str>, Rc<KnownStatement>);
+struct Recorded {
+    /// MySQL: the schema in which the statement has run.
+    schema: Box<str>,
+    statement: Rc<KnownStatement>,
+    /// MySQL: the server has answered that a routine does not exist.
+    is_refused: bool,
+}
 
 pub(super) struct Record {
     pub(super) database: Arc<Database>,
@@ -66,13 +71,13 @@ impl Record {
         Arc::ptr_eq(&self.database, &view.database.borrow())
     }
 
-    /// See [`Hold::record`](super::Hold::record).
+    /// See [`Hold::record`](super::Hold::record). Each statement comes with whether it was refused.
     pub(super) fn extend<'s>(
         &mut self,
         catalogs: &Rc<Catalogs>,
         view: &View,
         schema: &str,
-        statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
+        statements: impl IntoIterator<Item = (&'s Rc<KnownStatement>, bool)>,
         has_ddl: bool,
     ) {
         let ticket_for =
@@ -80,13 +85,13 @@ impl Record {
         // A MySQL user's catalog has given way to that of all users, or the reverse.
         if !self.is_of(view) {
             self.database = Arc::clone(&view.database.borrow());
-            let tickets = (self.statements.iter()).map(|(schema, known)| ticket_for(schema, known));
+            let tickets = (self.statements.iter()).map(|it| ticket_for(&it.schema, &it.statement));
             self.ticket = tickets.max().unwrap_or(0);
         }
         self.ticket = self.ticket.max(self.database.note_held(has_ddl));
-        for statement in statements {
+        for (statement, is_refused) in statements {
             self.ticket = self.ticket.max(ticket_for(schema, statement));
-            self.add(schema, statement);
+            self.add(schema, statement, is_refused);
         }
         if self.first_ticket == 0 {
             self.first_ticket = self.ticket;
@@ -95,8 +100,8 @@ impl Record {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
-        for (schema, statement) in &other.statements {
-            self.add(schema, statement);
+        for recorded in &other.statements {
+            self.add(&recorded.schema, &recorded.statement, recorded.is_refused);
         }
     }
 
@@ -120,7 +125,7 @@ impl Record {
         is_late && (is_given_up || is_in_the_way && is_server_full)
     }
 
-    pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
+    pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>, is_refused: bool) {
         // DDL names the code that it defines without running it.
         if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;
@@ -128,8 +133,10 @@ impl Record {
         self.has_call |=
             statement.effects.contains(Effects::CALLS_UNKNOWN) || !statement.suspects.is_empty();
         self.has_write |= statement.writes || self.has_call;
-        let is_same = |(known_schema, known): &Recorded| {
-            **known_schema == *schema
+        let is_same = |recorded: &Recorded| {
+            let known = &recorded.statement;
+            *recorded.schema == *schema
+                && recorded.is_refused == is_refused
                 && known.digest_text == statement.digest_text
                 && known.names == statement.names
                 && known.calls == statement.calls
@@ -137,11 +144,15 @@ impl Record {
                 && known.qualifiers == statement.qualifiers
         };
         if self.statements.len() < MAX_STATEMENTS && !self.statements.iter().any(is_same) {
-            self.statements.push((schema.into(), Rc::clone(statement)));
+            self.statements.push(Recorded {
+                schema: schema.into(),
+                statement: Rc::clone(statement),
+                is_refused,
+            });
         }
     }
 
-    /// The verdict, if it has come, on a connection that was `born` at this `Dialer::new_defaults`.
+    /// The verdict, if it has come, on a connection that was `born` in this generation.
     pub(super) fn verdict(&self, born: u64) -> Option<Outcome> {
         let state = self.database.state.lock();
         let catalog =
@@ -156,7 +167,12 @@ impl Record {
         let mut found = CodeEffects::default();
         let mut cause = None;
         let protocol = self.database.key.protocol;
-        for (schema, statement) in &self.statements {
+        for recorded in &self.statements {
+            let (schema, statement) = (&recorded.schema, &recorded.statement);
+            if recorded.is_refused && catalog.lacks_all(protocol, schema, statement) {
+                is_clean = false;
+                continue;
+            }
             let now = catalog.judge_whole(protocol, schema, statement, MissingName::Absent);
             let followed =
                 (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
