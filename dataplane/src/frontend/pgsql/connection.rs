@@ -182,6 +182,7 @@ impl Connection {
             frontend::close(out, Target::Portal, portal);
             frontend::close(out, Target::Statement, &name);
         });
+        // Each CloseComplete ends one response.
         for effect in [OnSuccess::Nothing, on_success] {
             (self.due).push(PendingResponse::own(Expects::Command, effect));
         }

@@ -7,6 +7,7 @@
 //! | [`plan`] | where a request runs, and whether it may; answers without a server |
 //! | [`acquire`] | getting, keeping and giving back a connection |
 //! | [`send`] | the last checks, and the messages for the server |
+//! | [`deferred`] | a BEGIN or savepoint that is answered at once, and sent with the next request |
 //! | [`answer`] | relaying the answer, and applying it to the session |
 //! | [`failure`] | errors, refusals, lost connections and retries |
 //! | [`observe`] | logs, mirrors and process lists; any step may call it |

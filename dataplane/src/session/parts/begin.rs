@@ -4,6 +4,9 @@
 //! Statements inside a transaction never wait for a limit, and many drivers open a transaction for
 //! everything, which would bypass the limits. So the session answers the BEGIN itself and sends it
 //! to a server right before the transaction's first statement, which queues like any other.
+//!
+//! Such a BEGIN waits without a connection. PostgreSQL's other BEGINs wait on their connection
+//! (`frontend::pgsql::deferred`), and come here only if that is lost.
 
 use std::rc::Rc;
 

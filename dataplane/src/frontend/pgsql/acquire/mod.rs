@@ -109,7 +109,7 @@ impl Acquiring<'_> {
         if !server.conn.has_no_pending_cancel() {
             return Break(Stop::Dialogue);
         }
-        // A deferred BEGIN does the work of a ping, because it can run again.
+        // A deferred BEGIN is the ping, if one is needed (`must_begin_first`).
         if needs_ping(server, config, request) && !self.transaction.is_deferred() {
             self.entry.log.enter(logs::Phase::Connect);
             self.send_ping(request);

@@ -32,18 +32,15 @@ pub(crate) fn needs_ping(server: &AttachedServer, config: &Snapshot, request: &R
 }
 
 /// Whether a deferred BEGIN must succeed before the transaction's `first` request is sent. The BEGIN
-/// is then the ping for a request that could not run again. And the commands that precede a commit
-/// must already run in its transaction.
+/// is then the ping for a request that could not run again. And what `Warnings::show` sends before a
+/// commit must run in its transaction.
 #[inline]
 pub(crate) fn must_begin_first(conn: &Connection, config: &Snapshot, first: &Request) -> bool {
-    use Transaction::{Commit, Rollback, Savepoint};
-    let does_nothing = matches!(
-        first.class,
-        StatementClass::Transaction(Commit | Rollback | Savepoint)
-    );
+    use Transaction::{Commit, Rollback};
+    let only_ends = matches!(first.class, StatementClass::Transaction(Commit | Rollback));
     let needs_ping =
         || first.retry_after != Some(Failure::Lost) && is_silent_writer(&config.pgsql, conn);
-    !does_nothing && (first.ends || needs_ping())
+    !only_ends && (first.ends || needs_ping())
 }
 
 impl Acquiring<'_> {

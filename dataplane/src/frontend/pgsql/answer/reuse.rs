@@ -10,8 +10,10 @@ use quorumsql_servers::backend::pgsql::reuse::{
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 
+use super::commit::{ends_ack_wait, unknown_commit};
 use super::relay::on_warning;
 use super::{Answering, Replacement, Trouble};
+use crate::session::parts::UNACKNOWLEDGED;
 
 impl Answering<'_> {
     /// Handles a message of the attempt that is due next, of which `raw` has arrived.
@@ -24,6 +26,10 @@ impl Answering<'_> {
     ) -> Replacement {
         match message {
             tag::ERROR => return self.on_attempt_error(body, raw),
+            // A write of no row has committed what its triggers have stored.
+            tag::NOTICE if ends_ack_wait(body) => {
+                return Err(unknown_commit(self.server, UNACKNOWLEDGED));
+            }
             tag::NOTICE => drop(on_warning(body)?),
             _ => {}
         }
@@ -51,7 +57,11 @@ impl Answering<'_> {
                     && matches!(plan, PlanUse::New | PlanUse::Reused)
                     && let Some(table) = server.conn.statements().table_of_plan(id)
                 {
-                    server.transaction.checked.add(table);
+                    let checked = &mut server.transaction.checked;
+                    checked.add(table);
+                    if plan == PlanUse::New && !checked.note_new_plan(id) {
+                        server.conn.statements().doubt_tables(checked);
+                    }
                 }
                 self.note_plan_use(id, plan);
                 let mut answer = notices;

@@ -18,7 +18,7 @@ use quorumsql_servers::pool::pipelining::MAX_ROWS;
 use quorumsql_servers::sharing::Notice;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::Answering;
 use crate::frontend::pgsql::attached::AttachedServer;
@@ -271,6 +271,9 @@ impl Answering<'_> {
                 server.transaction.settings.commit();
             }
             b"ROLLBACK\0" => {
+                if server.request.class != StatementClass::Transaction(Transaction::Rollback) {
+                    (server.conn.statements()).doubt_tables(&mut server.transaction.checked);
+                }
                 server.transaction.forget_locks_and_savepoints();
                 server.check.doubt_pins();
                 server.undo_settings(self.state);

@@ -107,5 +107,6 @@ async fn frequent_writes_reuse_their_plans_unnoticed() {
     let lab = Lab { server, plane };
     step!(trials::unusual_values_and_migrations_go_unnoticed(&lab).await);
     step!(trials::a_new_plan_vouches_for_no_older_one(&lab).await);
+    step!(trials::a_check_vouches_no_longer_than_its_table_stays_the_same(&lab).await);
     step!(dialogues::random_transactions_store_the_same_rows(&lab).await);
 }

@@ -45,6 +45,9 @@ const JOURNAL: &str = "INSERT INTO journal VALUES (1)";
 const WAITERS: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
 const OBJECTS: &str = "CREATE TABLE journal (id int); CREATE TABLE log (id int, text text);
     CREATE TABLE stale (id int PRIMARY KEY, v timestamp); INSERT INTO stale VALUES (1), (2);
+    CREATE TABLE undone (LIKE stale INCLUDING ALL); INSERT INTO undone TABLE stale;
+    CREATE TABLE called (LIKE stale INCLUDING ALL); INSERT INTO called TABLE stale;
+    CREATE PROCEDURE migrate() LANGUAGE sql AS 'ALTER TABLE called ALTER v TYPE timestamptz';
     CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO log VALUES (OLD.id, current_query()); RETURN NEW; END'";
 
@@ -263,24 +266,25 @@ pub(super) async fn unusual_values_and_migrations_go_unnoticed(lab: &Lab) {
     }
 }
 
+async fn until_reused(lab: &Lab, client: &mut Pair, request: Vec<u8>) {
+    eventually("a reused plan", POLLING, async || {
+        lab.reuses().await;
+        client.send(std::slice::from_ref(&request)).await;
+        client.receive("the warm-up").await;
+        equal(lab.reuses().await, 1)
+    })
+    .await;
+}
+
 pub(super) async fn a_new_plan_vouches_for_no_older_one(lab: &Lab) {
     const READ: &str = "SELECT id FROM stale WHERE id = $1";
     const WRITE: &str = "UPDATE stale SET v = $2 WHERE id = $1";
     let (mut client, mut other) = Pair::client_and_other(lab).await;
-    let until_reused = async |client: &mut Pair, request: Vec<u8>| {
-        eventually("a reused plan", POLLING, async || {
-            lab.reuses().await;
-            client.send(std::slice::from_ref(&request)).await;
-            client.receive("the warm-up").await;
-            equal(lab.reuses().await, 1)
-        })
-        .await;
-    };
-    until_reused(&mut client, unnamed(WRITE, &["1", "2026-01-01"])).await;
+    until_reused(lab, &mut client, unnamed(WRITE, &["1", "2026-01-01"])).await;
     other
         .ask("ALTER TABLE stale ALTER v TYPE timestamptz", "")
         .await;
-    until_reused(&mut client, unnamed(READ, &["1"])).await;
+    until_reused(lab, &mut client, unnamed(READ, &["1"])).await;
     let transaction = [
         query("BEGIN"),
         unnamed(READ, &["2"]),
@@ -292,4 +296,34 @@ pub(super) async fn a_new_plan_vouches_for_no_older_one(lab: &Lab) {
         client.receive("the transaction").await;
     }
     other.ask("TABLE stale ORDER BY id", "").await;
+}
+
+pub(super) async fn a_check_vouches_no_longer_than_its_table_stays_the_same(lab: &Lab) {
+    let (mut client, mut other) = Pair::client_and_other(lab).await;
+    for (table, own, foreign) in [
+        (
+            "undone",
+            "ROLLBACK TO s",
+            "ALTER TABLE undone ALTER v TYPE timestamptz",
+        ),
+        ("called", "CALL migrate()", ""),
+    ] {
+        let write = format!("UPDATE {table} SET v = $2 WHERE id = $1");
+        // The read gets its proof and its plan in the transaction, and has no type check.
+        let read = format!("SELECT id FROM {table} WHERE id = 1");
+        until_reused(lab, &mut client, unnamed(&write, &["1", "2026-01-01"])).await;
+        for sql in ["BEGIN", "SAVEPOINT s", &read, &read, own] {
+            client.ask(sql, table).await;
+        }
+        other.ask(foreign, table).await;
+        client.ask(&read, table).await;
+        client
+            .send(&[unnamed(&write, &["2", "2026-01-01 12:00+05"])])
+            .await;
+        client.receive(table).await;
+        client.ask("COMMIT", table).await;
+        other
+            .ask(&format!("TABLE {table} ORDER BY id"), table)
+            .await;
+    }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! new plan:  [SAVEPOINT] Parse ─► Bind ─► state of the tables [RELEASE] ─► Describe ─► Execute ─► Sync
 //! reuse:     [SAVEPOINT] Bind ─► [type check] ─► check        [RELEASE] ─► Describe ─► Execute ─► Sync
-//! checked:               Bind ───────────────────────────────────────────► Describe ─► Execute ─► Sync
+//! checked:               Bind ─► [type check] ───────────────────────────► Describe ─► Execute ─► Sync
 //!            └─────────────────── the attempt: hidden ────────────────┘    └── the client's answer ──┘
 //! proof:     [SAVEPOINT] Parse ─► tables ─► Sync, and then [Parse ─► EXPLAIN] ─► Sync
 //! ```
@@ -25,7 +25,7 @@ use quorumsql_wire::pgsql::frame::{self, HEADER_LENGTH};
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::checked::TableMark;
+use super::checked::{CheckedTables, TableMark};
 use super::commands::{Commands, ends_command};
 use super::explanation::Explanation;
 use super::plans::Numbers;
@@ -179,7 +179,7 @@ pub enum AttemptError {
     Failed(TemplateId),
     /// The attempt has ended, and the client gets this error of [`StatementMap::fail_attempt`].
     Deferred(Vec<u8>),
-    /// The attempt has ended, and the error answers the client's Bind, or its Sync after a write.
+    /// The attempt has ended, and the error answers the client's Bind or Query, or its Sync after a write.
     Own,
     /// The attempt has ended, and the error says nothing about the values of a write that is
     /// committed. The client gets this CommandComplete.
@@ -323,6 +323,14 @@ impl StatementMap<'_> {
         self.held.plans.mark(id.hash)
     }
 
+    /// Forgets the `checked` tables, because the transaction has released locks, or may have changed
+    /// a table itself.
+    pub fn doubt_tables(&mut self, checked: &mut CheckedTables) {
+        for hash in checked.take_new_plans() {
+            self.held.plans.clear_mark(hash);
+        }
+    }
+
     /// Runs `read` with the plan whose statements have these `numbers`.
     #[inline]
     pub fn reuse_plan(
@@ -334,10 +342,11 @@ impl StatementMap<'_> {
     ) {
         let mut commands = self.begin_attempt(out, &replaced);
         commands.bind(numbers.read, &read.template.arguments);
+        // No lock keeps a schema from being renamed, and an error is better than a wrong value.
+        if let Some(check) = numbers.type_check {
+            frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
+        }
         if replaced.guard != Guard::Needless {
-            if let Some(check) = numbers.type_check {
-                frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
-            }
             commands.run(&ServerName::of(numbers.check), NO_VALUES);
         }
         self.execute(commands, read, (numbers, None), replaced);
@@ -418,6 +427,9 @@ impl StatementMap<'_> {
     ) {
         if replaced.guard == Guard::Savepoint {
             commands.run_text(RELEASE, NO_VALUES);
+        }
+        if replaced.guard == Guard::Needless {
+            commands.end();
         }
         let Commands { out, due } = commands;
         frontend::describe(out, Target::Portal, b"");

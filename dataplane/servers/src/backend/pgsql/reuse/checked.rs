@@ -1,11 +1,17 @@
 //! The tables that have passed a plan's check in the open transaction.
 //!
-//! The transaction's lock keeps such a table as it is. So another plan that was made for the same
-//! state of that table needs neither its own check nor a savepoint. A plan from before a change has
-//! another [`TableMark`], and so no newer plan vouches for it.
+//! The transaction's lock keeps others from changing such a table. So another plan that was made for
+//! the same state of that table needs neither its own check nor a savepoint. A plan from before a
+//! change has another [`TableMark`], and so no newer plan vouches for it.
+//!
+//! That ends when the transaction rolls back to a savepoint, or calls code, which may have DDL. The
+//! plans that it has made then lose their marks for good: their checks tell transactions apart, and so
+//! would miss a change within this one.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::TemplateId;
+use super::plans::MAX_PLANS;
 use super::tables::StateHash;
 
 /// The executions without a check and the written rows, together, after which all tables are checked
@@ -29,6 +35,8 @@ impl TableMark {
 pub struct CheckedTables {
     marks: Vec<TableMark>,
     wear: u64,
+    /// The hashes of the plans with a mark that the transaction has made.
+    new_plans: Vec<u64>,
 }
 
 impl CheckedTables {
@@ -37,6 +45,21 @@ impl CheckedTables {
         if self.marks.len() < MAX_TABLES && !self.marks.contains(&mark) {
             self.marks.push(mark);
         }
+    }
+
+    /// Notes a plan with a mark that the transaction has made. Returns `false` if there are too many.
+    #[must_use]
+    pub fn note_new_plan(&mut self, id: TemplateId) -> bool {
+        if !self.new_plans.contains(&id.hash) {
+            self.new_plans.push(id.hash);
+        }
+        self.new_plans.len() < MAX_PLANS
+    }
+
+    /// Forgets all tables, and returns the hashes of the transaction's new plans.
+    pub(super) fn take_new_plans(&mut self) -> Vec<u64> {
+        self.clear();
+        std::mem::take(&mut self.new_plans)
     }
 
     /// Whether a plan of this table may run without a check. Counts that execution.

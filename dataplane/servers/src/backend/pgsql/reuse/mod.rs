@@ -25,8 +25,10 @@
 //! | A new function or cast hides a built-in one. | DDL through any node, and each change that the catalog's poll sees, ends all plans ([`SchemaVersion`]). |
 //! | Anything else makes a plan worse. | A plan lasts five seconds, and ends at its first slow execution (`plans`). |
 //!
+//! Within a transaction, one passed check serves the further plans of its table ([`CheckedTables`]).
+//!
 //! If the named form fails, the client's own messages run instead. In a transaction that takes a
-//! savepoint, unless the plan's table has passed a check there already ([`CheckedTables`]).
+//! savepoint.
 //!
 //! [`Frequencies`] finds the frequent reads, and [`Budget`] keeps proofs and new plans from costing
 //! more than reuse saves. Nothing here does I/O or reads a clock.

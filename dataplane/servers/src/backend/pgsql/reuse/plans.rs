@@ -18,7 +18,7 @@ pub(super) const LIFETIME: u64 = 5_000_000;
 /// How long an expired plan keeps its place for its own read, so that plans do not take turns.
 const GRACE: u64 = 1_000_000;
 /// The most plans of one connection.
-const MAX_PLANS: usize = 100;
+pub(super) const MAX_PLANS: usize = 100;
 /// The most bytes of the server's memory for the plans of one connection, as their proofs estimate.
 const MAX_MEMORY: usize = 8 << 20;
 /// The executions on a connection, within one second, from which a read gets a plan there.
@@ -195,6 +195,12 @@ impl Plans {
     pub(super) fn set_mark(&mut self, hash: u64, numbers: Numbers, mark: TableMark) {
         if let Some(plan) = (self.by_hash.get_mut(&hash)).filter(|plan| plan.numbers == numbers) {
             plan.mark = Some(mark);
+        }
+    }
+
+    pub(super) fn clear_mark(&mut self, hash: u64) {
+        if let Some(plan) = self.by_hash.get_mut(&hash) {
+            plan.mark = None;
         }
     }
 

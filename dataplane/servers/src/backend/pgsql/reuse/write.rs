@@ -12,7 +12,9 @@ use super::tokens::Tokens;
 /// The words that bring in other rows.
 const OTHER_ROWS: [&str; 6] = ["current", "from", "select", "table", "using", "with"];
 /// The words of expressions that may leave an operand unevaluated.
-const LAZY: [&str; 6] = ["and", "between", "case", "coalesce", "in", "or"];
+const LAZY: [&str; 3] = ["case", "coalesce", "or"];
+/// The same, but a row that meets such a condition has met all of it.
+const CONJUNCTIONS: [&str; 3] = ["and", "between", "in"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WriteKind {
@@ -73,7 +75,8 @@ pub(super) fn outline<'a>(text: &Tokens<'a>, kind: WriteKind) -> Option<Outline<
                 clause = Clause::Values;
             }
             (Clause::Target | Clause::Values, Word) if is("where") => clause = Clause::Condition,
-            (Clause::Values, Word) if is_one_of(&LAZY) => return None,
+            (Clause::Values | Clause::Condition, Word) if is_one_of(&LAZY) => return None,
+            (Clause::Values, Word) if is_one_of(&CONJUNCTIONS) => return None,
             // A second row.
             (Clause::Values, Symbol(b',')) if depth == 0 && kind == WriteKind::Insert => {
                 return None;
@@ -131,6 +134,7 @@ mod tests {
                 None,
             ),
             ("UPDATE t SET a = coalesce(a, $1) WHERE id = $2", None),
+            ("UPDATE t SET a = 1 WHERE id = $1 AND (b OR c = $2)", None),
             ("UPDATE t SET a = $1 FROM u WHERE id = $2", None),
             ("UPDATE t SET a = $1 WHERE id > $2", None),
             ("UPDATE t SET a = $1 WHERE CURRENT OF c", None),
