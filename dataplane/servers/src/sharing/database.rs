@@ -64,7 +64,7 @@ pub(super) struct Database {
     pub(super) key: Key,
     /// Changes when the verdict changes, comes into doubt or is cleared.
     pub(super) epoch: AtomicU64,
-    /// PostgreSQL: counts the notices of DDL, most of which leave the epoch as it is.
+    /// Counts the notices of DDL. Most of PostgreSQL's leave the epoch as it is.
     pub(super) ddl_count: AtomicU64,
     pub(super) state: Mutex<State>,
     pub(super) read_settings: ReadSettings,
@@ -273,6 +273,7 @@ impl Databases {
         for database in self.select(Protocol::Mysql, |key| key.hostgroup == hostgroup) {
             let state = &mut *database.state.lock();
             if state.demand.note_change(ddl, &state.catalog) {
+                database.ddl_count.fetch_add(1, Ordering::Release);
                 database.advance_epoch();
             }
         }

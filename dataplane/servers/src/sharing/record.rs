@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::Protocol;
@@ -12,6 +13,7 @@ use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
+use super::state::MAX_AGE;
 use super::{Catalogs, CodeEffects, View};
 
 /// The most different statements of a record. A connection with more is closed.
@@ -33,6 +35,9 @@ pub(super) struct Record {
     first_ticket: u64,
     pub(super) ticket: u64,
     statements: Vec<Recorded>,
+    began: Instant,
+    /// The database's count of DDL at that time.
+    ddl_count: u64,
     pub(super) has_call: bool,
     pub(super) has_write: bool,
 }
@@ -62,6 +67,8 @@ impl Record {
             first_ticket: 0,
             ticket: 0,
             statements: Vec::new(),
+            began: Instant::now(),
+            ddl_count: view.database.borrow().ddl_count.load(Ordering::Acquire),
             has_call: false,
             has_write: false,
         }
@@ -90,7 +97,12 @@ impl Record {
         }
         self.ticket = self.ticket.max(self.database.note_held(has_ddl));
         for (statement, is_refused) in statements {
-            self.ticket = self.ticket.max(ticket_for(schema, statement));
+            let ticket = ticket_for(schema, statement);
+            // The read must see the code that has run, before further DDL replaces it.
+            if ticket > 0 && !statement.has_ddl {
+                self.database.state.lock().last_ddl = None;
+            }
+            self.ticket = self.ticket.max(ticket);
             self.add(schema, statement, is_refused);
         }
         if self.first_ticket == 0 {
@@ -186,12 +198,19 @@ impl Record {
                 found = found.with(&now);
             }
         }
+        // MySQL: after further DDL, the verdict may have missed the code that has run. A routine that
+        // was dropped during the read looks unreadable until the next poll.
+        let is_overtaken = protocol == Protocol::Mysql
+            && self.database.ddl_count.load(Ordering::Acquire) != self.ddl_count;
+        if is_overtaken && found.is_unreadable() && self.began.elapsed() < MAX_AGE {
+            return None;
+        }
         Some(match cause {
             Some(statement) => Outcome::Found(Finding {
                 code: found,
                 statement: Rc::clone(statement),
             }),
-            None if is_clean && !is_too_old => Outcome::Clean,
+            None if is_clean && !is_too_old && !is_overtaken => Outcome::Clean,
             None => Outcome::Unclean,
         })
     }

@@ -53,6 +53,7 @@ pub(super) struct State {
     pub(super) vacated: Option<Instant>,
     /// PostgreSQL's partial doubts.
     pub(super) ddl: UnreadDdl,
+    /// PostgreSQL: the time of the last DDL, unless a statement may have run its code since.
     pub(super) last_ddl: Option<Instant>,
     /// The connections that were given up since the last verdict, because its read was put off.
     pub(super) forgone: u32,

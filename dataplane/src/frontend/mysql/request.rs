@@ -136,10 +136,11 @@ impl Request {
         self.verdict.pin().is_some() || !self.verdict.code().suspects.is_empty()
     }
 
-    /// Whether the request may run a trigger or view on which there is no verdict yet.
+    /// Whether the request may run stored code on which there is no verdict yet.
     #[inline]
     pub(crate) fn may_run_unjudged_code(&self) -> bool {
-        self.verdict.may_pin() && (self.facts.names_table || self.facts.writes)
+        self.verdict.may_pin()
+            && (self.facts.names_table || self.facts.writes || self.traits.is_opaque())
     }
 
     /// Whether warnings or an error keep the connection for the session's next statement.

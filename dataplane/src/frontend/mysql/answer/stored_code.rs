@@ -55,8 +55,7 @@ impl Suspicion {
         };
         let mut pin = request.verdict.pin();
         // A routine that DDL has changed during a read looks unreadable until the next verdict.
-        if pin == Some(Pin::Routine)
-            && code.is_unreadable()
+        if code.is_unreadable()
             && request.verdict.basis().is_provisional()
             && !request.facts.has_ddl
         {
@@ -213,7 +212,7 @@ pub(crate) fn is_pinned_by_report(
     // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
     // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
     let effects = request.traits.effects;
-    // The verdict will name the state of a trigger or view. Any other state ends with the reset.
+    // The verdict will name the state of stored code. Any other state ends with the reset.
     let is_unjudged = request.verdict.basis().is_provisional() && request.may_run_unjudged_code();
     if is_unjudged {
         server.state.residue = Residue::of(&core.owner);
