@@ -78,7 +78,7 @@ pub use accounts::ClientLogin;
 pub use catalog::{Catalog, CatalogSource, MissingName};
 pub use database::{Databases, Key, may_add_code};
 pub use hold::Hold;
-pub use mysql::ddl::composes_ddl;
+pub use mysql::ddl::{composes_ddl, only_defines};
 pub use mysql::grants::Grants;
 pub use notice::Notice;
 pub use object::CodeEffects;

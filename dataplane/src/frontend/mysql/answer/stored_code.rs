@@ -11,7 +11,7 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::{MissingPrivilege, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::{PooledConnection, Residue};
-use quorumsql_servers::sharing::{CodeEffects, View};
+use quorumsql_servers::sharing::{CodeEffects, View, only_defines};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
@@ -55,10 +55,8 @@ impl Suspicion {
         };
         let mut pin = request.verdict.pin();
         // A routine that DDL has changed during a read looks unreadable until the next verdict.
-        if code.is_unreadable()
-            && request.verdict.basis().is_provisional()
-            && !request.facts.has_ddl
-        {
+        let is_judged_again = request.verdict.basis().is_provisional() && !request.facts.has_ddl;
+        if code.is_unreadable() && (is_judged_again || only_defines(&request.facts)) {
             server.state.residue = Residue::of(&core.owner);
             pin = None;
         }
