@@ -21,7 +21,6 @@ fn strong(side: &mut ProtocolConfig) {
 
 pub(crate) async fn writes_and_commits_wait_unsent_for_the_proof(old: &Database, new: &Database) {
     let proxy = Proxy::start(old);
-    proxy.read_catalog().await;
     let mut committing = proxy.client(&["BEGIN"]).await;
     let writing = proxy.client(&[]).await;
     proxy.prove(Duration::ZERO);
@@ -78,7 +77,6 @@ pub(crate) async fn a_transaction_that_has_only_read_commits_without_proof(serve
     const READ: &str = "SELECT id FROM t WHERE id = 715";
     const WRITE: &str = "INSERT INTO t VALUES (716)";
     let proxy = Proxy::start_with(server, impatient);
-    proxy.read_catalog().await;
     let mut client = proxy
         .client(&["BEGIN", "INSERT INTO t VALUES (715)", "COMMIT"])
         .await;
@@ -115,7 +113,6 @@ pub(crate) async fn a_success_counts_only_with_a_proof_for_its_server(
                 impatient(side);
             }
         });
-        proxy.read_catalog().await;
         let mut lock = old.lock(id).await;
         let expected = if id == proven { "ok" } else { unknown(old) };
         let client = proxy.client(&[]).await;

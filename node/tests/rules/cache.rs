@@ -281,13 +281,6 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
             &format!("destination_hostgroup = {SINGLE}"),
         ])
         .await;
-        // Nothing is cached until the catalog of the new hostgroup is read.
-        lab.client(1).await.query("SELECT 1").await.unwrap();
-        let is_read = format!(
-            "SELECT count(*) > 0 FROM stats_{{p}}_sharing \
-             WHERE hostgroup = {SINGLE} AND verdict <> 'never read'"
-        );
-        lab.await_admin(1, &is_read, "1").await;
         lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
         let mut first = lab.client(1).await;
         let mut second = lab.client(1).await;

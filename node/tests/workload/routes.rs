@@ -82,8 +82,6 @@ async fn a_class_goes_to_its_replica(lab: &Lab<'_>) {
     let [primary, replica] = [Role::Primary, Role::Replica].map(|role| lab.port(role).to_string());
     let sql = whereabouts(lab);
     let mut client = lab.client(1).await;
-    // Reads run on the primary until the catalog of the route's hostgroup is read.
-    client.await_values(&sql, &replica).await;
     for form in FORMS {
         assert_eq!(client.values(form, &sql).await, replica, "{form:?}");
         assert_eq!(client.values(form, lab.nearest()).await, "1,2,3");

@@ -192,7 +192,11 @@ impl MysqlSession {
             Ok(Ok(())) if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() => {
                 return self.fail(request, NodeError::TriggersUnchecked);
             }
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => {
+                if let Wait::Catalog(wait) = &wait {
+                    self.judge().check_after_wait(&mut request, &wait.view);
+                }
+            }
             Ok(Err(refusal)) => return self.refuse_limited(request, &refusal),
             // The later steps detect whether the server is still usable.
             Err(Interruption::Signal(Signal::ServerGone | Signal::Stalled)) => {

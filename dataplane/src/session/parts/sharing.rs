@@ -87,10 +87,16 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         }
     }
 
+    /// The wait of a login for a recent look at the server's accounts, or for the node's first catalog.
+    pub(crate) fn login_wait(&self, view: &Rc<View>) -> Option<CatalogWait> {
+        self.refresh(view);
+        view.login_wait()
+    }
+
     /// The wait of a request on this `route` that needs `ticket`, if it has one.
     #[inline]
     pub(crate) fn catalog_wait(
-        view: &View,
+        view: &Rc<View>,
         ticket: u64,
         side: &ProtocolConfig,
         route: &Route,

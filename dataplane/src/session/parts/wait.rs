@@ -30,7 +30,7 @@ pub(crate) enum Wait {
     Resume,
     /// MySQL: the turn of a new transaction in the first phase of a drain.
     Turn,
-    /// The verdict on stored code that lets a read run on a replica.
+    /// The catalog of stored code.
     Catalog(CatalogWait),
     /// The verdict on the session's last write, whose connection is gone, for at most this time.
     Verdict(Duration),

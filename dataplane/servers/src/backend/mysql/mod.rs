@@ -83,12 +83,12 @@ pub struct ServerLogin {
     pub password_ref: Option<PasswordRef>,
     /// The collation id from the client's handshake.
     pub charset: u8,
-    /// The session takes no connection that was opened before this `Dialer::generation`.
+    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
     pub born: u64,
-    /// The session takes no connection that logged in before this generation.
+    /// The session takes no connection that logged in before this value of `Dialer::mysql_accounts`.
     pub accounts: u64,
-    /// No statement has raised `accounts` to what the session's catalog demands yet.
-    pub is_new: bool,
+    /// `accounts` is from the client's login, at which the node may not have polled for a while.
+    pub awaits_poll: bool,
     /// The server that a private session has asked for.
     pub server: Option<Arc<NamedServer>>,
 }
@@ -103,7 +103,7 @@ impl ServerLogin {
             charset,
             born: 0,
             accounts: 0,
-            is_new: false,
+            awaits_poll: false,
             server: None,
         }
     }
@@ -186,9 +186,9 @@ pub struct BackendState {
     pub is_dedicated: bool,
     /// The session that the connection's id stands for.
     pub tenure: Tenure,
-    /// The `Dialer::generation` before the login.
+    /// The value of `Dialer::mysql_accounts` before the login.
     accounts: u64,
-    /// The generation when the connection was opened, or reset between clients.
+    /// The value of `Dialer::new_defaults` when the connection was opened, or reset between clients.
     pub born: u64,
     /// The statements prepared on the connection.
     pub prepared: PreparedStatements,

@@ -2,6 +2,7 @@
 //! pool neither swaps nor takes back such a connection, so a session that forgets one closes it.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_observe::stats::CloseReason;
@@ -67,14 +68,14 @@ impl<D: Dialect> PooledConnection<D> {
     /// Resets the connection and gives it to other sessions. Closes it if the reset fails.
     pub async fn recycle(mut self) {
         let worker = Rc::clone(&self.pool.worker);
-        let newest = worker.dialer.generation();
+        let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
         worker.stats(D::PROTOCOL).resets.add(1);
         let reset = Box::pin(D::reset(&mut self));
         if !matches!(worker.ticker().guard(CLEAN_LIMIT, reset).await, Ok(true)) {
             return self.close(CloseReason::SessionState);
         }
         if let Some(born) = D::born_if_resettable(&mut self) {
-            *born = newest;
+            *born = defaults;
         }
         self.set_withheld(false);
         self.release_to_others();

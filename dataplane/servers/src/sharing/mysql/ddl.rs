@@ -98,8 +98,7 @@ fn schemas_among<'f>(
 }
 
 /// Whether a statement is DDL that runs no stored code, and so needs no verdict.
-#[must_use]
-pub fn only_defines(facts: &StatementFacts) -> bool {
+pub(in crate::sharing) fn only_defines(facts: &StatementFacts) -> bool {
     let is_single = facts.statements == 1 && !facts.is_cut;
     if facts.class != StatementClass::Ddl || !is_single || !facts.calls.is_empty() {
         return false;

@@ -221,13 +221,12 @@ impl MysqlCore {
         outcome.err()
     }
 
-    /// Rules out the connections from before the last known change of an account or a global default,
-    /// and those from before the generation `oldest`.
+    /// Rules out the connections from before the last known change of an account or a global default.
     #[cold]
-    pub(crate) fn follow_accounts(&mut self, oldest: u64) {
+    pub(crate) fn follow_accounts(&mut self) {
         let login = &mut self.account.login;
-        login.accounts = oldest.max(self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed));
-        login.is_new = false;
+        login.accounts = self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed);
+        login.awaits_poll = false;
     }
 }
 
@@ -252,8 +251,8 @@ pub(crate) fn apply_user_options(
     entry: &SessionEntry,
     user: &User,
 ) {
-    core.follow_accounts(0);
-    core.account.login.is_new = true;
+    core.follow_accounts();
+    core.account.login.awaits_poll = true;
     // The node's own clients count on autocommit, whatever the server's default is.
     if entry.is_private.get() {
         state.first_autocommit.settle();

@@ -115,7 +115,8 @@ impl Judge<'_> {
         match self.core.view(&config.pgsql, request.route.hostgroup()) {
             Some(view) => {
                 let mut may_wait = false;
-                let needs_check = !is_in_batch(self.server.as_deref());
+                let needs_check =
+                    request.verdict.stage == Stage::New && !is_in_batch(self.server.as_deref());
                 if needs_check
                     && !view.is_checked(&self.core.ctx.catalogs)
                     && self.server.is_none()
@@ -127,7 +128,7 @@ impl Judge<'_> {
                     }
                 } else if needs_check {
                     self.core.refresh(&view);
-                    may_wait = request.verdict.stage == Stage::New;
+                    may_wait = true;
                 }
                 let texts = (request.verdict.texts().chain(&request.texts))
                     .filter(|_| !is_declared_stateless);
@@ -339,5 +340,5 @@ pub(crate) fn judge_calls(
         code.writes = true;
         return code;
     }
-    view.judge_calls("", facts, 0)
+    view.judge_calls("", facts)
 }
