@@ -1,7 +1,6 @@
 //! The changes of a server's open transaction, which its end undoes or makes permanent.
 
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::backend::pgsql::reuse::CheckedTables;
 use quorumsql_servers::backend::pgsql::settings::{DATE_STYLE, Settings};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::sharing::{CodeEffects, may_add_code};
@@ -21,16 +20,6 @@ pub(crate) struct TransactionChanges {
     pub(crate) has_locks: bool,
     pub(crate) slot: TransactionSlot,
     pub(crate) deferred: DeferredCommands,
-    pub(crate) checked: CheckedTables,
-}
-
-impl TransactionChanges {
-    /// Notes the end of the transaction, or a `ROLLBACK TO`. Another transaction may follow in the
-    /// same request.
-    pub(crate) fn forget_locks_and_savepoints(&mut self) {
-        self.checked.clear();
-        self.deferred.forget_savepoints();
-    }
 }
 
 #[derive(Default)]

@@ -195,7 +195,8 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
     step!(keys::a_parameter_follows_the_type_of_its_column(&lab).await);
     step!(keys::an_unnamed_statement_takes_other_values(&lab).await);
     step!(transactions::a_failed_plan_leaves_its_transaction_whole(&lab).await);
-    step!(transactions::a_cheap_read_keeps_its_plan_and_checks_its_table_once(&lab).await);
+    step!(transactions::a_cheap_read_keeps_its_plan(&lab).await);
+    step!(transactions::a_revoke_or_a_swap_of_schemas_holds_within_a_transaction(&lab).await);
     step!(transactions::a_read_sees_its_transactions_writes(&lab).await);
     step!(transactions::a_query_leaves_no_portal(&lab).await);
     step!(transactions::ddl_and_settings_of_a_transaction_end_the_reuse(&lab).await);

@@ -3,11 +3,10 @@
 use quorumsql_config::Protocol;
 use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_servers::backend::pgsql::ends_connection;
-use quorumsql_servers::backend::pgsql::pending::Expects;
 use quorumsql_servers::backend::pgsql::reuse::{
     AttemptError, AttemptOutcome, Obstacle, PlanUse, PlannedChange, TemplateId,
 };
-use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
+use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 
 use super::commit::{ends_ack_wait, unknown_commit};
@@ -53,16 +52,6 @@ impl Answering<'_> {
                 change,
             }) => {
                 server.request.planned_change = change;
-                if server.conn.status == TransactionStatus::InTransaction
-                    && matches!(plan, PlanUse::New | PlanUse::Reused)
-                    && let Some(table) = server.conn.statements().table_of_plan(id)
-                {
-                    let checked = &mut server.transaction.checked;
-                    checked.add(table);
-                    if plan == PlanUse::New && !checked.note_new_plan(id) {
-                        server.conn.statements().doubt_tables(checked);
-                    }
-                }
                 self.note_plan_use(id, plan);
                 let mut answer = notices;
                 while let Some(done) = self.server.conn.statements().answer_skipped(&mut answer) {
@@ -117,29 +106,12 @@ impl Answering<'_> {
             }
             AttemptError::Outdated(id) => self.identity.worker.forget_proof(id),
             AttemptError::Deferred(error) => return Err(Trouble::ErrorInstead(error)),
-            AttemptError::Own => {
-                self.complete_parse();
-                return Err(Trouble::Error);
-            }
+            AttemptError::Own => return Err(Trouble::Error),
             AttemptError::Ignored(complete) => return Ok(Some(complete)),
             AttemptError::Unrecoverable => return Err(fields.message.into()),
         }
         self.core.ctx.stats(Protocol::Pgsql).plans_failed.add(1);
         self.run_original()
-    }
-
-    /// Answers the client's Parse if that is due next. Nothing of the request has been relayed then.
-    fn complete_parse(&mut self) {
-        let conn = &mut self.server.conn;
-        let mut answer = Vec::new();
-        if (conn.due.head()).is_some_and(|head| head.expects == Expects::Parse)
-            && let Some(done) = conn.statements().answer_skipped(&mut answer)
-        {
-            self.on_success(done);
-            // The client has its unnamed statement now, but the server has not.
-            self.server.conn.state.prepared.unnamed = 0;
-            self.client.write(&self.core.ctx, &answer);
-        }
     }
 
     #[cold]

@@ -18,7 +18,7 @@ use quorumsql_servers::pool::pipelining::MAX_ROWS;
 use quorumsql_servers::sharing::Notice;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
+use quorumsql_wire::sql::Effects;
 
 use super::Answering;
 use crate::frontend::pgsql::attached::AttachedServer;
@@ -223,7 +223,6 @@ impl Answering<'_> {
             return;
         }
         let rows = rows_of(tag);
-        server.transaction.checked.wear_by(rows.affected);
         if tag == b"RELEASE\0" && head.audience == Audience::Client {
             server.transaction.deferred.forget_savepoints();
         }
@@ -260,21 +259,18 @@ impl Answering<'_> {
             }
             b"SAVEPOINT\0" => server.doubt_transaction(&self.state.settings),
             b"COMMIT\0" => {
-                server.transaction.forget_locks_and_savepoints();
+                server.transaction.deferred.forget_savepoints();
                 server.transaction.settings.commit();
                 // The client may read this tag long before the request ends, or chain a transaction.
                 server.announce_ddl(self.core);
                 server.transaction.schema.note_commit(server.request.class);
             }
             b"PREPARE TRANSACTION\0" => {
-                server.transaction.forget_locks_and_savepoints();
+                server.transaction.deferred.forget_savepoints();
                 server.transaction.settings.commit();
             }
             b"ROLLBACK\0" => {
-                if server.request.class != StatementClass::Transaction(Transaction::Rollback) {
-                    (server.conn.statements()).doubt_tables(&mut server.transaction.checked);
-                }
-                server.transaction.forget_locks_and_savepoints();
+                server.transaction.deferred.forget_savepoints();
                 server.check.doubt_pins();
                 server.undo_settings(self.state);
             }

@@ -111,14 +111,6 @@ impl AttachedServer {
         };
         self.note_locks(text, &judgement);
         self.note_doubts(text, &judgement);
-        let may_have_ddl = text.effects.contains(Effects::CALLS_UNKNOWN)
-            || matches!(
-                text.class,
-                StatementClass::Ddl | StatementClass::Call | StatementClass::Other
-            );
-        if may_have_ddl {
-            (self.conn.statements()).doubt_tables(&mut self.transaction.checked);
-        }
         self.conn.mark_if(judgement.needs_reset, &core.owner);
         if !judgement.suspects.is_empty() {
             self.suspect(core, &judgement.suspects, Some(text));

@@ -118,7 +118,7 @@ impl Sending<'_> {
             TransactionStatus::Idle => Guard::Sync,
             _ => Guard::Savepoint,
         };
-        let replaced = |guard| {
+        let replaced = || {
             let mut messages = batch.unwrap_or_default().to_vec();
             if batch.is_none() {
                 frontend::query(&mut messages, sent.sql);
@@ -128,14 +128,9 @@ impl Sending<'_> {
         let needs_budget = match server.conn.statements().find_plan(&read, on) {
             Availability::Planned(numbers) => {
                 budget.note_reuse();
-                let is_checked = guard == Guard::Savepoint
-                    && read.template.has_original_errors()
-                    && (server.conn.statements().table_of_plan(read.id))
-                        .is_some_and(|table| server.transaction.checked.vouch_for(table));
-                let guard = if is_checked { Guard::Needless } else { guard };
                 server
                     .conn
-                    .map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced(guard)));
+                    .map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced()));
                 return Some(());
             }
             Availability::None => return None,
@@ -156,15 +151,15 @@ impl Sending<'_> {
                 return None;
             }
             (None, Some(proof)) => {
-                server.conn.map(|mut map, out| {
-                    map.make_plan(out, (&read, proof), on.now, replaced(guard))
-                });
+                server
+                    .conn
+                    .map(|mut map, out| map.make_plan(out, (&read, proof), on.now, replaced()));
             }
             (None, None) => {
                 (worker.frequencies.borrow_mut()).begin_proof(read.id.hash, on.now);
                 server
                     .conn
-                    .map(|mut map, out| map.prove(out, &read, replaced(guard)));
+                    .map(|mut map, out| map.prove(out, &read, replaced()));
             }
         }
         Some(())

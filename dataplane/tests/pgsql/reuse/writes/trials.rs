@@ -34,7 +34,7 @@ enum Place {
     Alone,
     /// In a transaction that has written to another table.
     Late,
-    /// In a transaction that has checked the table.
+    /// In a transaction that has written to the same table.
     Repeated,
 }
 
@@ -122,6 +122,7 @@ fn trials() -> Vec<Trial> {
         trial("v int", PUT, "#|#", vec![Own("BEGIN"), Own("LOCK journal"), Within("1|abc"), other("BEGIN; LOCK journal NOWAIT; COMMIT"), Own("COMMIT")]),
         valued("v int; CREATE TRIGGER a AFTER UPDATE ON @ FOR EACH ROW EXECUTE FUNCTION audit()", "#|#", "1|42"),
         without_plan(valued("v varchar(5); CREATE TRIGGER a AFTER UPDATE ON @ EXECUTE FUNCTION audit()", "#|#", "9999|far too long")),
+        without_plan(trial("n serial, v varchar(5)", ADD, "1000#|#", vec![Write("998|far too long"), Write("999|fits")])),
         trial("v int, text text DEFAULT current_query()", ADD, "1000#|#", vec![Write("999|42")]),
         without_plan(trial(
             "v int; DROP TABLE @; CREATE TABLE @ (id int PRIMARY KEY, v int) PARTITION BY RANGE (id);

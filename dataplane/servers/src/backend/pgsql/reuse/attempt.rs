@@ -3,7 +3,6 @@
 //! ```text
 //! new plan:  [SAVEPOINT] Parse ─► Bind ─► state of the tables [RELEASE] ─► Describe ─► Execute ─► Sync
 //! reuse:     [SAVEPOINT] Bind ─► [type check] ─► check        [RELEASE] ─► Describe ─► Execute ─► Sync
-//! checked:               Bind ─► [type check] ───────────────────────────► Describe ─► Execute ─► Sync
 //!            └─────────────────── the attempt: hidden ────────────────┘    └── the client's answer ──┘
 //! proof:     [SAVEPOINT] Parse ─► tables ─► Sync, and then [Parse ─► EXPLAIN] ─► Sync
 //! ```
@@ -25,7 +24,6 @@ use quorumsql_wire::pgsql::frame::{self, HEADER_LENGTH};
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::checked::{CheckedTables, TableMark};
 use super::commands::{Commands, ends_command};
 use super::explanation::Explanation;
 use super::plans::Numbers;
@@ -66,9 +64,6 @@ pub enum Guard {
     Sync,
     /// The attempt has a savepoint.
     Savepoint,
-    /// The plan's table has passed its check in this transaction, so the attempt fails only where
-    /// the original would.
-    Needless,
 }
 
 /// An `UPDATE` or `DELETE` that runs with a kept plan, and is verified if it finds no row.
@@ -123,8 +118,6 @@ struct NewPlan {
     /// The state of the plan's tables by the proof, and by the server's rows so far.
     proved: StateHash,
     present: StateHash,
-    has_one_table: bool,
-    mark: Option<TableMark>,
 }
 
 #[derive(Debug)]
@@ -179,7 +172,7 @@ pub enum AttemptError {
     Failed(TemplateId),
     /// The attempt has ended, and the client gets this error of [`StatementMap::fail_attempt`].
     Deferred(Vec<u8>),
-    /// The attempt has ended, and the error answers the client's Bind or Query, or its Sync after a write.
+    /// The attempt has ended, and the error answers the client's Sync after a write.
     Own,
     /// The attempt has ended, and the error says nothing about the values of a write that is
     /// committed. The client gets this CommandComplete.
@@ -285,11 +278,8 @@ impl Binding {
             self.analyzed = Some(xxh3_64(body.get(ROW_HEADER..).unwrap_or_default()));
             return;
         };
-        if let Ok([Some(oid), Some(version), size, Some(now), Some(loaded)]) =
-            decode_data_row(body).as_deref()
-        {
+        if let Ok([Some(oid), Some(version), size, Some(now)]) = decode_data_row(body).as_deref() {
             new.present.add(oid, version, *size);
-            new.mark = (new.has_one_table).then(|| TableMark::new(new.present, loaded));
             self.analyzed = Some(xxh3_64(now));
         }
     }
@@ -316,21 +306,6 @@ impl StatementMap<'_> {
         self.held.plans.find(read, on)
     }
 
-    /// The table of the template's plan, if that has only one.
-    #[inline]
-    #[must_use]
-    pub fn table_of_plan(&self, id: TemplateId) -> Option<TableMark> {
-        self.held.plans.mark(id.hash)
-    }
-
-    /// Forgets the `checked` tables, because the transaction has released locks, or may have changed
-    /// a table itself.
-    pub fn doubt_tables(&mut self, checked: &mut CheckedTables) {
-        for hash in checked.take_new_plans() {
-            self.held.plans.clear_mark(hash);
-        }
-    }
-
     /// Runs `read` with the plan whose statements have these `numbers`.
     #[inline]
     pub fn reuse_plan(
@@ -342,13 +317,10 @@ impl StatementMap<'_> {
     ) {
         let mut commands = self.begin_attempt(out, &replaced);
         commands.bind(numbers.read, &read.template.arguments);
-        // No lock keeps a schema from being renamed, and an error is better than a wrong value.
         if let Some(check) = numbers.type_check {
             frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
         }
-        if replaced.guard != Guard::Needless {
-            commands.run(&ServerName::of(numbers.check), NO_VALUES);
-        }
+        commands.run(&ServerName::of(numbers.check), NO_VALUES);
         self.execute(commands, read, (numbers, None), replaced);
     }
 
@@ -378,8 +350,6 @@ impl StatementMap<'_> {
         let new = NewPlan {
             proved: proof.state,
             present: StateHash::default(),
-            has_one_table: proof.has_one_table,
-            mark: None,
         };
         self.execute(commands, read, (numbers, Some(new)), replaced);
     }
@@ -427,9 +397,6 @@ impl StatementMap<'_> {
     ) {
         if replaced.guard == Guard::Savepoint {
             commands.run_text(RELEASE, NO_VALUES);
-        }
-        if replaced.guard == Guard::Needless {
-            commands.end();
         }
         let Commands { out, due } = commands;
         frontend::describe(out, Target::Portal, b"");
@@ -529,9 +496,6 @@ impl StatementMap<'_> {
             None if is_unchanged => PlanUse::Reused,
             None => PlanUse::Replanned,
         };
-        if let Some(mark) = binding.new.and_then(|new| new.mark) {
-            plans.set_mark(id.hash, binding.numbers, mark);
-        }
         match plan {
             PlanUse::New | PlanUse::Replanned => {}
             PlanUse::Reused => self.due.note_reused_plan(),
@@ -551,11 +515,6 @@ impl StatementMap<'_> {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
         let plans = &mut self.held.plans;
         match &mut attempt.stage {
-            Stage::Binding(_) if attempt.replaced.guard == Guard::Needless => {
-                plans.end(attempt.id.hash);
-                self.due.take_attempt();
-                AttemptError::Own
-            }
             // A trigger may have stored something in place of the row, and that is committed.
             Stage::Verifying(complete)
                 if attempt.replaced.guard == Guard::Sync && !code.starts_with(DATA_EXCEPTION) =>

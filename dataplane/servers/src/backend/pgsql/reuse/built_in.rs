@@ -3,7 +3,7 @@
 //! The server evaluates constants when it parses and plans a text, and records no dependency on an
 //! enum's label, a row type or a text search configuration. The names here depend on no such row.
 
-use quorumsql_wire::sql::{Lexeme, LexemeKind};
+use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
 
 /// The keywords that a parenthesis or a string may follow.
 const KEYWORDS: &str = "all and any array as between both by case cast conflict cube distinct else \
@@ -31,6 +31,25 @@ const FUNCTIONS: &str = "abs age array_agg array_append array_cat array_length a
     stddev string_agg string_to_array strpos substr substring sum timezone to_char to_date to_json \
     to_jsonb to_number to_timestamp translate trim trunc upper variance";
 
+/// Further functions of columns' defaults that use no sequence.
+const DEFAULTS: &str = "clock_timestamp current_query gen_random_uuid uuidv4 uuidv7";
+
+fn is_among(name: &str, list: &str) -> bool {
+    (list.split_ascii_whitespace()).any(|word| word.eq_ignore_ascii_case(name))
+}
+
+/// Whether these `expressions` of a plan call `nextval()`, or a function that may do so.
+pub(super) fn may_take_number(expressions: &str) -> bool {
+    let tokens: Vec<_> = lexemes(Dialect::Pgsql, expressions).collect();
+    tokens.array_windows().any(|[name, next]| {
+        let text = expressions.get(name.span.clone()).unwrap_or("");
+        let lists = [KEYWORDS, TYPES, FUNCTIONS, DEFAULTS];
+        matches!(name.kind, LexemeKind::Word | LexemeKind::Quoted)
+            && next.kind == LexemeKind::Symbol(b'(')
+            && !(lists.iter()).any(|list| is_among(text.trim_matches('"'), list))
+    })
+}
+
 /// Whether the `tokens` of `sql` call and cast only what is listed, and neither select a field of a
 /// row type nor name a collation.
 pub(super) fn uses_only_listed(sql: &str, tokens: &[Lexeme]) -> bool {
@@ -38,9 +57,7 @@ pub(super) fn uses_only_listed(sql: &str, tokens: &[Lexeme]) -> bool {
     let kind = |at: usize| tokens.get(at).map(|token| token.kind);
     let text =
         |at: usize| (tokens.get(at).and_then(|token| sql.get(token.span.clone()))).unwrap_or("");
-    let is_in = |at: usize, list: &str| {
-        (list.split_ascii_whitespace()).any(|word| word.eq_ignore_ascii_case(text(at)))
-    };
+    let is_in = |at: usize, list: &str| is_among(text(at), list);
     let is_type = |at: usize| {
         let is_qualified = is_in(at, "pg_catalog") && kind(at + 1) == Some(Symbol(b'.'));
         let name = if is_qualified { at + 2 } else { at };
@@ -74,8 +91,6 @@ pub(super) fn uses_only_listed(sql: &str, tokens: &[Lexeme]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_wire::sql::{Dialect, lexemes};
-
     use super::*;
 
     fn is_listed(sql: &str) -> bool {

@@ -66,12 +66,6 @@ impl<'a> Commands<'a> {
         self.run(b"", arguments);
     }
 
-    /// Ends the commands with one that is counted. A Describe is not.
-    pub(super) fn end(&mut self) {
-        frontend::close(self.out, Target::Portal, OWN_PORTAL);
-        self.due += 1;
-    }
-
     /// Closes the statement with this `number`. A name that does not exist is no error.
     pub(super) fn close(&mut self, number: u64) {
         frontend::close(self.out, Target::Statement, &ServerName::of(number));

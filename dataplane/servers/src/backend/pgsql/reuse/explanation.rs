@@ -6,6 +6,7 @@
 use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
 
 use super::Obstacle;
+use super::built_in::may_take_number;
 use super::commands::Commands;
 use super::outline::Parameters;
 use super::tables::Tables;
@@ -63,6 +64,18 @@ const STEPS: [&str; 25] = [
 const MAX_MEMORY: usize = 1 << 20;
 /// The bytes of a table that the planner may read whole, where it would otherwise look a row up.
 const TINY_TABLE: u64 = 16 * 1024;
+
+/// A table with this limit has over 16 pages. To find one row, the planner reads about five whole at most.
+const INDEXED_TABLE: u64 = 256 * 1024;
+
+/// The facts of a plan that may be kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Fitness {
+    /// See [`Explanation::memory`].
+    pub(super) memory: usize,
+    /// The [limit](super::tables::Table::limit) from which a table's growth would bring no other plan.
+    pub(super) settled_size: u64,
+}
 
 /// The server's plan for one template.
 #[derive(Debug)]
@@ -137,8 +150,8 @@ impl Explanation {
         24 * 1024 + 30 * self.length + 50 * self.size
     }
 
-    /// Returns the plan's [memory](Self::memory), if the plan may be kept.
-    pub(super) fn judge(&self, tables: &Tables) -> Result<usize, Obstacle> {
+    /// Decides whether the plan may be kept.
+    pub(super) fn judge(&self, tables: &Tables) -> Result<Fitness, Obstacle> {
         if self.memory() > MAX_MEMORY {
             return Err(Obstacle::TooLarge);
         }
@@ -148,7 +161,26 @@ impl Explanation {
         if self.parameters.count > 0 && !suits_all_values(&steps, self.parameters) {
             return Err(Obstacle::NoUniqueKey);
         }
-        Ok(self.memory())
+        let mut outputs =
+            (self.lines.iter()).filter_map(|line| line.trim().strip_prefix("Output: "));
+        if self.parameters.write.is_some() && outputs.any(may_take_number) {
+            return Err(Obstacle::Sequence);
+        }
+        Ok(Fitness {
+            memory: self.memory(),
+            settled_size: self.settled_size(&steps),
+        })
+    }
+
+    fn settled_size(&self, steps: &[Step<'_>]) -> u64 {
+        let has_list = self.lines.iter().any(|line| line.contains(" = ANY ("));
+        if self.parameters.write == Some(WriteKind::Insert) {
+            0
+        } else if !has_list && follows_only_keys(steps) {
+            INDEXED_TABLE
+        } else {
+            u64::MAX
+        }
     }
 }
 
@@ -278,7 +310,7 @@ mod tests {
     const U_OF_T: &str = "-> Index Scan using u_pkey on s.u x\n Index Cond: (x.id = t.u)";
     const TINY: &str = "-> Index Scan using tiny_pkey on s.tiny";
 
-    fn judge(parameters: Parameters, plan: &str) -> Result<usize, Obstacle> {
+    fn judge(parameters: Parameters, plan: &str) -> Result<Fitness, Obstacle> {
         let tables = Tables::of(
             &[("t", None), ("u", Some("32768")), ("tiny", Some("8192"))],
             &[
@@ -375,6 +407,22 @@ mod tests {
     }
 
     #[test]
+    fn only_lookups_of_single_rows_need_no_check_of_a_grown_tables_size() {
+        for (plan, expected) in [
+            (format!("{BY_ID}\n{U_OF_T}\n{TINY}"), INDEXED_TABLE),
+            (BY_ID.replace("$1", "ANY (ARRAY[$1, 2])"), u64::MAX),
+            (format!("{BY_ID}\n{ALL_OF_U}"), u64::MAX),
+        ] {
+            let parameters = Parameters {
+                count: 1,
+                keys: 1,
+                ..Parameters::default()
+            };
+            assert_eq!(judge(parameters, &plan).unwrap().settled_size, expected);
+        }
+    }
+
+    #[test]
     fn a_plan_has_only_listed_steps_known_tables_and_a_bounded_size() {
         let long = format!("{ALL_OF_U}\n Filter: {}", "(u.a = 1) OR ".repeat(2000));
         for (plan, expected) in [
@@ -399,6 +447,24 @@ mod tests {
                 0,
                 "-> Insert on s.t\n-> Result\n Output: $1, $2".into(),
                 true,
+            ),
+            (
+                Insert,
+                0,
+                "-> Insert on s.t\n-> Result\n Output: nextval('t_id_seq'::regclass), $1".into(),
+                false,
+            ),
+            (
+                Insert,
+                0,
+                "-> Insert on s.t\n-> Result\n Output: gen_random_uuid(), NULL::character varying(9), ($1)::numeric(4,1), 'next_id()'::text".into(),
+                true,
+            ),
+            (
+                Insert,
+                0,
+                "-> Insert on s.t\n-> Result\n Output: s.next_id(), $1".into(),
+                false,
             ),
             (
                 Change,

@@ -25,10 +25,9 @@
 //! | A new function or cast hides a built-in one. | DDL through any node, and each change that the catalog's poll sees, ends all plans ([`SchemaVersion`]). |
 //! | Anything else makes a plan worse. | A plan lasts five seconds, and ends at its first slow execution (`plans`). |
 //!
-//! Within a transaction, one passed check serves the further plans of its table ([`CheckedTables`]).
-//!
 //! If the named form fails, the client's own messages run instead. In a transaction that takes a
-//! savepoint.
+//! savepoint, even if the transaction has passed the check before: a table's lock holds up neither a
+//! revoke, a reload nor the renaming of its schema.
 //!
 //! [`Frequencies`] finds the frequent reads, and [`Budget`] keeps proofs and new plans from costing
 //! more than reuse saves. Nothing here does I/O or reads a clock.
@@ -36,7 +35,6 @@
 mod attempt;
 mod budget;
 mod built_in;
-mod checked;
 mod commands;
 mod explanation;
 mod frequencies;
@@ -57,7 +55,6 @@ use crate::sharing::SchemaVersion;
 
 pub use attempt::{Attempt, AttemptError, AttemptOutcome, Guard, PlanUse, PlannedChange, Replaced};
 pub use budget::Budget;
-pub use checked::{CheckedTables, TableMark};
 pub use frequencies::{Choice, Frequencies, Occasion};
 pub use obstacle::{Obstacle, may_qualify};
 pub(super) use plans::Plans;

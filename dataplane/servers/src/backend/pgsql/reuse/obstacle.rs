@@ -50,6 +50,10 @@ pub enum Obstacle {
     /// Their effects would be committed before a write without a row is verified.
     #[error("it writes to a view, or to a table with a rule or a statement-level trigger")]
     StatementTrigger,
+    /// The server refuses a value of the original before it takes the number, and one of a kept plan
+    /// afterwards. Later rows would then get other ids.
+    #[error("a column's default may take a number from a sequence")]
+    Sequence,
     /// Such an execution costs a second round trip.
     #[error("it has lately found no row to write")]
     NoRow,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use quorumsql_config::intern::HashedMap;
 
-use super::checked::TableMark;
 use super::tables::StateHash;
 use super::{FrequentRead, Occasion, Proof};
 use crate::backend::pgsql::settings::Parameters;
@@ -18,7 +17,7 @@ pub(super) const LIFETIME: u64 = 5_000_000;
 /// How long an expired plan keeps its place for its own read, so that plans do not take turns.
 const GRACE: u64 = 1_000_000;
 /// The most plans of one connection.
-pub(super) const MAX_PLANS: usize = 100;
+const MAX_PLANS: usize = 100;
 /// The most bytes of the server's memory for the plans of one connection, as their proofs estimate.
 const MAX_MEMORY: usize = 8 << 20;
 /// The executions on a connection, within one second, from which a read gets a plan there.
@@ -65,8 +64,6 @@ struct Plan {
     expires: u64,
     /// A hash of the time at which the server has analyzed the statements; `None` until it has told.
     analyzed: Option<u64>,
-    /// The plan's table, if it has only one; `None` until the server has confirmed its state.
-    mark: Option<TableMark>,
     /// The plan serves no further read, but keeps its place.
     is_spent: bool,
     uses: u32,
@@ -163,7 +160,6 @@ impl Plans {
             memory: proof.memory,
             expires: now + LIFETIME,
             analyzed: None,
-            mark: None,
             is_spent: false,
             uses: 0,
             usual_time: 0,
@@ -176,8 +172,8 @@ impl Plans {
         debug_assert!(self.by_hash.len() <= MAX_PLANS && self.memory <= MAX_MEMORY);
     }
 
-    /// Notes that the plan with these `numbers` begins to run, and when the server has `analyzed` it
-    /// if it was asked. Returns `false` if the server has analyzed it again, which spends it.
+    /// Notes that the plan with these `numbers` begins to run, and when the server has `analyzed` it.
+    /// Returns `false` if the server has analyzed it again, which spends it.
     #[inline]
     pub(super) fn begin(&mut self, hash: u64, numbers: Numbers, analyzed: Option<u64>) -> bool {
         // A pipeline's later read may have replaced the plan since this one was sent.
@@ -189,24 +185,6 @@ impl Plans {
         let is_unchanged = analyzed.is_none_or(|time| *plan.analyzed.get_or_insert(time) == time);
         plan.is_spent |= !is_unchanged;
         is_unchanged
-    }
-
-    /// Records the table of the new plan with these `numbers`.
-    pub(super) fn set_mark(&mut self, hash: u64, numbers: Numbers, mark: TableMark) {
-        if let Some(plan) = (self.by_hash.get_mut(&hash)).filter(|plan| plan.numbers == numbers) {
-            plan.mark = Some(mark);
-        }
-    }
-
-    pub(super) fn clear_mark(&mut self, hash: u64) {
-        if let Some(plan) = self.by_hash.get_mut(&hash) {
-            plan.mark = None;
-        }
-    }
-
-    #[inline]
-    pub(super) fn mark(&self, hash: u64) -> Option<TableMark> {
-        self.by_hash.get(&hash)?.mark
     }
 
     /// Notes the `time` of a statement that has ended.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::explanation::Fitness;
 use super::tables::{StateHash, Tables};
 use super::{Obstacle, TemplateId};
 use crate::findings::Latest;
@@ -20,17 +21,15 @@ pub struct Proof {
     pub(super) check: String,
     /// The estimated bytes of the server's memory for the plan.
     pub(super) memory: usize,
-    pub(super) has_one_table: bool,
 }
 
 impl Proof {
-    pub(super) fn new(tables: &Tables, memory: usize) -> Self {
+    pub(super) fn new(tables: &Tables, plan: Fitness) -> Self {
         Self {
             state: tables.state(),
             state_arguments: tables.arguments_of_states(),
-            check: tables.check(),
-            memory,
-            has_one_table: tables.count() == 1,
+            check: tables.check(plan.settled_size),
+            memory: plan.memory,
         }
     }
 }
@@ -56,6 +55,10 @@ impl PlanVerdicts {
 #[cfg(test)]
 impl Proof {
     pub(in crate::backend::pgsql) fn with_memory(memory: usize) -> Self {
-        Self::new(&Tables::of(&[("t", None)], &[]), memory)
+        let plan = Fitness {
+            memory,
+            settled_size: 0,
+        };
+        Self::new(&Tables::of(&[("t", None)], &[]), plan)
     }
 }

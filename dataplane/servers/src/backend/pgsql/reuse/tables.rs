@@ -25,12 +25,11 @@ const STATE: &str = include_str!("state.sql");
 /// type's input function is not `IMMUTABLE`, and not that of a built-in time or range.
 static TABLES: LazyLock<String> =
     LazyLock::new(|| include_str!("tables.sql").replace("$state", STATE));
-/// The [`STATE`] of the relations with the names in `$1` or the OIDs in `$2`, the start of the
-/// transaction, and the last reload of the configuration. The subqueries hide the values from the
-/// planner, so that it keeps this plan too.
+/// The [`STATE`] of the relations with the names in `$1` or the OIDs in `$2`, and the start of the
+/// transaction. The subqueries hide the values from the planner, so that it keeps this plan too.
 pub(super) static STATES: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT {STATE}, pg_catalog.now(), pg_catalog.pg_conf_load_time() \
+        "SELECT {STATE}, pg_catalog.now() \
         FROM pg_catalog.pg_class c WHERE c.oid = ANY (ARRAY(\
         SELECT pg_catalog.to_regclass(name)::pg_catalog.oid FROM pg_catalog.unnest(\
         pg_catalog.string_to_array((SELECT $1::pg_catalog.text), pg_catalog.chr(1))) AS name\
@@ -174,10 +173,6 @@ impl Tables {
         })
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.all.len()
-    }
-
     pub(super) fn find(&self, name: &str) -> Option<&Table> {
         self.all.iter().find(|table| table.name == name)
     }
@@ -205,7 +200,10 @@ impl Tables {
     /// does that whenever a relation of a `regclass` constant or the search path has changed, and so
     /// whenever it analyzes the read again (`plancache.c`). The statement fails for the changes that
     /// the server ignores.
-    pub(super) fn check(&self) -> String {
+    ///
+    /// Asking for a table's size costs the server more than all the rest, so that is left out for a
+    /// table that has outgrown the plan's [`settled_size`](super::explanation::Fitness::settled_size).
+    pub(super) fn check(&self, settled_size: u64) -> String {
         const ANALYZED: &str = "'now'::pg_catalog.timestamptz";
         let mut is_outdated = format!("pg_catalog.pg_conf_load_time() > {ANALYZED}");
         let mut add = |condition: std::fmt::Arguments<'_>| {
@@ -220,7 +218,7 @@ impl Tables {
             ));
         }
         for Table { oid, limit, .. } in &self.all {
-            match limit {
+            match limit.filter(|limit| *limit < settled_size) {
                 Some(limit) => add(format_args!(
                     "pg_catalog.pg_relation_size('{oid}'::pg_catalog.regclass, 'main') > {limit}"
                 )),

@@ -169,13 +169,6 @@ impl<'a> Template<'a> {
         (0..self.parameters.count).any(|index| self.type_of(index) == INFERRED)
     }
 
-    /// Whether an invalid value gives the error of the client's own text. A string that has become a
-    /// parameter does not: its error has no position.
-    #[inline]
-    pub fn has_original_errors(&self) -> bool {
-        matches!(self.sql, Cow::Borrowed(_)) || !self.has_inferred_type()
-    }
-
     /// Whether a read casts a parameter in a way that can fail. The server reports that when it plans
     /// the client's text, but with a kept plan only if a row gets that far.
     #[must_use]
