@@ -95,10 +95,8 @@ impl Acquiring<'_> {
             && let Some(mut conn) =
                 (self.core.hold.take(&wanted)).or_else(|| account.pool.acquire_now(config, &wanted))
         {
-            // The connection of the session's last write spares the server a DISCARD SEQUENCES.
             let stamp = conn.state.sequences;
-            if (self.state.sequences).would_discard(stamp, request, self.transaction.is_deferred())
-            {
+            if (self.state.sequences).prefers_own(stamp, request, self.transaction.is_deferred()) {
                 self.prefer_own_numbers(&mut conn);
             }
             self.attach(conn, request.effects);

@@ -47,6 +47,8 @@ pub(crate) struct Sequences {
     /// The session has asked for a last value. From then on it keeps its connection for some
     /// statements after each write.
     are_read: bool,
+    /// The session has taken a number that it was not told, or may read one.
+    are_wanted: bool,
     /// The session has asked since its last write that keeps the connection.
     is_answered: bool,
     /// The number of further statements for which the session keeps that connection.
@@ -101,15 +103,17 @@ impl Sequences {
         request.verdict.sequences == SequenceUse::Ignores && !self.are_read
     }
 
-    /// Whether `request` would discard, or mix with, the values of a connection with this stamp.
+    /// Whether `request` should have the session's own connection rather than one with this stamp.
+    /// Unless values are at stake, a discard costs the server less than a process that has been idle.
     #[inline]
-    pub(crate) fn would_discard(
+    pub(crate) fn prefers_own(
         self,
         stamp: u64,
         request: &Request,
         has_deferred_begin: bool,
     ) -> bool {
-        self.are_foreign(stamp)
+        self.are_wanted
+            && self.are_foreign(stamp)
             && (has_deferred_begin || request.begins() || request.uses_sequences())
     }
 
@@ -191,6 +195,7 @@ impl Sequences {
         }
         let reads = request.effects.contains(Effects::LAST_INSERT_ID);
         self.are_read |= reads;
+        self.are_wanted |= !self.spares_discard(request) && (reads || request.may_hide_numbers());
         self.is_answered |= reads && !request.only_prepares();
         // A statement that reads a last value may also take a number, by a column's default.
         self.restamp(&mut server.conn.state.sequences);
@@ -406,6 +411,14 @@ impl Request {
     #[inline]
     fn uses_sequences(&self) -> bool {
         !self.verdict.suspects.is_empty() || self.may_use_sequences()
+    }
+
+    /// Whether the client or stored code may ask later for a number that the request takes.
+    fn may_hide_numbers(&self) -> bool {
+        let verdict = &self.verdict;
+        verdict.sequences == SequenceUse::MayBeAsked
+            || verdict.may_read_last_id && !verdict.basis.is_provisional()
+            || (verdict.texts()).any(|text| text.hides_ids || !text.calls.is_empty())
     }
 
     /// Makes a Query fail that might end a failed transaction and then read foreign values. No
