@@ -158,8 +158,14 @@ async fn lists_cover_all_nodes(lab: &Lab) {
 async fn prepared_statements_are_counted(lab: &Lab) {
     let client = lab.client(2, "postgres").await;
     let statement = client.prepare("SELECT 1").await.unwrap();
+    let has_statement =
+        |row: &Row| row["database"] == "postgres" && row["prepared_statements"] == "1";
     for _ in 0..2 {
-        lab.console(1, "RECONNECT postgres");
+        // A connection that waits for the catalog's first verdict outlasts the command.
+        wait_for("the connection's end", LIMIT, || {
+            lab.console(1, "RECONNECT postgres");
+            !lab.console(1, "SHOW SERVERS").iter().any(has_statement)
+        });
         client.query(&statement, &[]).await.unwrap();
     }
     let counts = [
