@@ -37,12 +37,12 @@ pub struct Dialer {
     pub versions: ServerVersions,
     /// The largest `max_allowed_packet` that a MySQL server has reported.
     pub max_packet: AtomicU32,
-    /// Incremented when existing server connections no longer suit new sessions: PostgreSQL's
-    /// defaults have changed (`ALTER ROLE … SET`), or a catalog has shown stored code that leaves
-    /// session state.
+    /// Each connection notes this number when it is opened, so that a session can rule out older ones.
+    generation: AtomicU64,
+    /// The oldest generation that suits new PostgreSQL sessions. Raised when the accounts or their
+    /// defaults have changed (`ALTER ROLE … SET`).
     pub new_defaults: AtomicU64,
-    /// Incremented when the accounts or global defaults of a MySQL server have changed. Unlike
-    /// `new_defaults`, no reset catches up with that.
+    /// The same for MySQL's accounts and global defaults. No reset catches up with those.
     pub mysql_accounts: AtomicU64,
     /// Counts the pooled connections for which there was no descriptor. Each worker closes as many
     /// of its idle connections.
@@ -50,8 +50,18 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Makes the existing server connections unfit for sessions that require the returned value.
-    pub fn renew_connections(&self) -> u64 {
-        self.new_defaults.fetch_add(1, Ordering::Relaxed) + 1
+    /// The generation of a connection that is opened now.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
+    /// Begins a generation that none of the existing connections has.
+    pub(crate) fn next_generation(&self) -> u64 {
+        self.generation.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Makes the existing server connections unfit for new PostgreSQL sessions.
+    pub fn renew_connections(&self) {
+        (self.new_defaults).fetch_max(self.next_generation(), Ordering::Relaxed);
     }
 }

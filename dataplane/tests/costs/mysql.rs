@@ -9,7 +9,7 @@ use quorumsql_harness::depth;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_harness::wait::{PATIENCE, eventually};
 
-use crate::fixtures::mysql_login;
+use crate::fixtures::{await_first_verdicts, mysql_login};
 use crate::node::{Node, keep_busy};
 use crate::table::{Clients, Costs, Pattern, TENANTS, check};
 
@@ -115,6 +115,7 @@ async fn measure(server: &MariaDb, pattern: &Pattern) -> Costs {
                 client.query_drop(sql).await.expect(sql);
             }
         }
+        await_first_verdicts(&node.plane, Protocol::Mysql).await;
         if number.is_some() {
             kept.insert(number, client);
         } else {

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
-use quorumsql_harness::wait::{Polling, equal, eventually};
+use quorumsql_harness::wait::{Polling, equal, eventually, wait_for};
 use quorumsql_servers::sharing::SharingRow;
 
 use crate::fixtures::{block_on, change_servers};
@@ -395,16 +395,90 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
 }
 
 #[test]
-fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
+fn clients_go_on_while_the_read_of_the_catalog_hangs() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup::pool(server.port, 2);
+    block_on(async {
+        step!(a_trigger_gets_the_id_of_its_own_client(server.port).await);
+        step!(a_locked_account_gets_no_pooled_connection(server.port).await);
+    });
+    step!(only_the_verdict_ends_a_session_whose_connection_is_gone(
+        server.port
+    ));
+}
+
+/// Makes the reads of MariaDB's catalog hang, until the returned client is closed.
+async fn block_reads(server: u16) -> Conn {
+    let mut blocker = direct(server).await;
+    run(&mut blocker, &["LOCK TABLES mysql.proc WRITE"]).await;
+    blocker
+}
+
+/// A row names a problem as soon as a reader is so late that nobody would wait for it any more.
+async fn a_trigger_gets_the_id_of_its_own_client(server: u16) {
+    let objects = [
+        "CREATE TABLE orders (id INT PRIMARY KEY AUTO_INCREMENT)",
+        "CREATE TABLE notes (parent INT, expected INT)",
+        "CREATE TRIGGER parents BEFORE INSERT ON notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
+    ];
+    let mut admin = direct(server).await;
+    run(&mut admin, &objects).await;
+    let blocker = block_reads(server).await;
+    eventually("clients that are served first", PATIENCE, async || {
+        let proxy = Setup::pool(server, 2).start();
+        let mut clients = Vec::new();
+        for _ in 0..2 {
+            let mut client = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+            run(&mut client, &["INSERT INTO orders VALUES ()"]).await;
+            clients.push((client.last_insert_id().unwrap(), client));
+        }
+        for (id, client) in &mut clients {
+            let note = format!("INSERT INTO notes VALUES (0, {id})");
+            run(client, &["SELECT 1", &note]).await;
+        }
+        let row = proxy.plane.sharing(Protocol::Mysql).remove(0);
+        equal((row.verdict, row.problem), ("never read", None))
+    })
+    .await;
+    let are_right = "SELECT MIN(parent = expected) FROM notes";
+    assert_eq!(text(&mut admin, are_right).await, "1");
+    close(blocker).await;
+    run(&mut admin, &["DROP TABLE notes"]).await;
+}
+
+async fn a_locked_account_gets_no_pooled_connection(server: u16) {
+    let mut admin = direct(server).await;
+    let account = [
+        "CREATE USER leaver IDENTIFIED BY 'leaver'",
+        "GRANT ALL ON demo.* TO leaver",
+    ];
+    run(&mut admin, &account).await;
+    let blocker = block_reads(server).await;
+    let setup = Setup {
+        users: vec![("leaver".into(), "leaver".into())],
+        ..Setup::sharing(server)
+    };
+    let proxy = setup.start();
+    let is_served = async || {
+        let mut client = Conn::new(proxy.quiet_options("leaver")).await.unwrap();
+        match client.query_drop("SELECT 1").await {
+            Err(mysql_async::Error::Server(error)) if error.code == 4151 => false,
+            outcome => outcome.map(|()| true).unwrap(),
+        }
+    };
+    assert!(is_served().await);
+    run(&mut admin, &["ALTER USER leaver ACCOUNT LOCK"]).await;
+    eventually("the refusal", PATIENCE, async || !is_served().await).await;
+    close(blocker).await;
+}
+
+fn only_the_verdict_ends_a_session_whose_connection_is_gone(server: u16) {
+    let mut setup = Setup::pool(server, 2);
     setup.variables.connect_timeout_server_max = Duration::from_secs(4);
     let proxy = setup.start();
     block_on(async {
-        let mut admin = direct(server.port).await;
-        let mut blocker = direct(server.port).await;
+        let mut admin = direct(server).await;
         run(&mut admin, &[ANEW[4], REMEMBERS]).await;
-        run(&mut blocker, &["LOCK TABLES mysql.proc WRITE"]).await;
+        let mut blocker = block_reads(server).await;
         let mut writer = Conn::new(proxy.quiet_options("demo")).await.unwrap();
         let mut reader = Conn::new(proxy.quiet_options("demo")).await.unwrap();
         run(&mut writer, &["INSERT INTO t (v) VALUES ('mine')"]).await;
@@ -740,8 +814,10 @@ async fn users_share_four_catalog_connections(server: u16) {
 }
 
 fn row(proxy: &Proxy) -> SharingRow {
-    let mut rows = proxy.plane.sharing(Protocol::Mysql).into_iter();
-    rows.find(|row| row.database == "demo").unwrap()
+    wait_for("the schema's row", Polling::every_ms(1, PATIENCE), || {
+        let mut rows = proxy.plane.sharing(Protocol::Mysql).into_iter();
+        rows.find(|row| row.database == "demo")
+    })
 }
 
 async fn play(port: u16, objects: &[&str], steps: &[&str]) -> (Vec<String>, [Conn; 2]) {

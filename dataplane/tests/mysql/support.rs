@@ -16,7 +16,7 @@ use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::MariaDb;
 
-use crate::fixtures::{first_state, local_address, mysql_login, plain_user};
+use crate::fixtures::{await_first_verdicts, first_state, local_address, mysql_login, plain_user};
 
 /// Writer hostgroup.
 pub(crate) const WRITER: u32 = 10;
@@ -166,7 +166,9 @@ impl Proxy {
         name: &str,
         password: &str,
     ) -> Result<Conn, mysql_async::Error> {
-        Conn::new(self.login_options(name, password)).await
+        let client = Conn::new(self.login_options(name, password)).await?;
+        await_first_verdicts(&self.plane, Protocol::Mysql).await;
+        Ok(client)
     }
 
     /// How to log in.

@@ -13,7 +13,7 @@ use tokio_postgres::Client;
 
 use crate::stored_code::row;
 use crate::support::{
-    POLLING, Plane, READER, Setup, config_at, connect, directly, one, quick, run, sqlstate,
+    POLLING, Plane, READER, Setup, config_at, connect, directly, one, quick, run, sqlstate, told,
 };
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
@@ -176,6 +176,7 @@ async fn without_a_current_verdict_no_state_passes_to_another_client() {
     directly(&server, TRIGGER);
     directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
     step!(the_first_statement_comes_before_any_server(&server).await);
+    step!(nobody_waits_for_the_first_read(&server).await);
     step!(the_first_read_fails(&server).await);
     step!(a_client_is_told_of_lost_state(&server).await);
     step!(a_connection_with_visible_state_stays(&server).await);
@@ -202,6 +203,22 @@ async fn the_first_statement_comes_before_any_server(server: &Postgres) {
     assert_eq!(one(&other, LAST).await, "NULL");
     let on_reader = format!("/* hostgroup={} */ {LAST}", READER.0);
     assert_eq!(one(&writer, &on_reader).await, "mine");
+}
+
+/// A row names a problem as soon as a reader is so late that nobody would wait for it any more.
+async fn nobody_waits_for_the_first_read(server: &Postgres) {
+    let _blocker = block_reads(server, "demo").await;
+    eventually("clients that are served first", PATIENCE, async || {
+        let plane = Setup::writer(server, 2).start();
+        let writer = client_of(plane.port, "demo").await;
+        run(&writer, "INSERT INTO docs VALUES ('mine')").await;
+        let other = client_of(plane.port, "demo").await;
+        assert_eq!(one(&other, LAST).await, "NULL");
+        assert_eq!(one(&writer, LAST).await, "mine");
+        let row = row(&plane);
+        equal((row.verdict, row.problem), ("never read", None))
+    })
+    .await;
 }
 
 async fn the_first_read_fails(server: &Postgres) {
@@ -325,8 +342,12 @@ async fn a_connection_is_lost_in_a_read(server: &Postgres) {
 }
 
 async fn a_poll_hangs(server: &Postgres) {
-    let plane = Setup::writer(server, 2).start();
+    directly(server, "CREATE ROLE leaver LOGIN PASSWORD 'demo'");
+    let plane = Setup::writer(server, 4).user("leaver", "demo").start();
     let (writer, other) = tokio::join!(plane.client(), plane.client());
+    let mut leaver = plane.config();
+    leaver.user("leaver");
+    run(&connect(&leaver).await.unwrap(), "SELECT 1").await;
     run(&writer, "SELECT 1").await;
     let _blocker = block_reads(server, "demo").await;
     directly(server, TRIGGER);
@@ -338,6 +359,14 @@ async fn a_poll_hangs(server: &Postgres) {
     .await;
     run(&writer, "INSERT INTO docs VALUES ('mine')").await;
     assert_eq!(one(&other, LAST).await, "NULL");
+
+    // No poll shows this change, so a new session's own login must.
+    directly(server, "ALTER ROLE leaver NOLOGIN");
+    eventually("the refusal", PATIENCE, async || {
+        let refusal = connect(&leaver).await.err();
+        equal(refusal.map(|error| told(&error).0), Some("28000".into()))
+    })
+    .await;
 }
 
 #[test]
@@ -387,12 +416,14 @@ async fn many_databases_share_four_catalog_connections() {
         let sql = format!("CREATE DATABASE {name} TEMPLATE demo STRATEGY FILE_COPY");
         run(&root, &sql).await;
     }
-    let plane = Setup::writer(&server, 10).start_on(2);
+    let plane = Setup::writer(&server, 10).reader(&server, 10).start_on(2);
+    // Among so many databases, only the catalogs that somebody needs are read at once.
+    let needs_verdict = format!("/* hostgroup={} */ SELECT 1", READER.0);
     let (tenant, others) = names.split_first().unwrap();
     let (a, b) = tokio::join!(client_of(plane.port, tenant), client_of(plane.port, tenant));
-    run(&a, "SELECT 1").await;
+    run(&a, &needs_verdict).await;
     for name in others {
-        run(&client_of(plane.port, name).await, "SELECT 1").await;
+        run(&client_of(plane.port, name).await, &needs_verdict).await;
         assert!(one(&root, READERS).await.parse::<u32>().unwrap() <= 4);
     }
     eventually("all verdicts", PATIENCE, async || {
@@ -408,18 +439,27 @@ async fn many_databases_share_four_catalog_connections() {
         blockers.push(block_reads(&server, name).await);
         let author = client_of(plane.port, name).await;
         run(&author, "CREATE DOMAIN age AS int").await;
+        run(&author, &needs_verdict).await;
     }
 
     // The first tenant has lost the catalog connection, and is not polled while idle. State that
     // the tenant's client leaves before the node knows of the trigger must reach no later client.
+    let row = || plane.plane.sharing(Protocol::Pgsql).remove(0);
+    eventually("a current verdict", PATIENCE, async || {
+        run(&a, &needs_verdict).await;
+        row().age.unwrap().as_secs() < 2
+    })
+    .await;
     run(&client_of(server.port, tenant).await, TRIGGER).await;
     run(&a, "INSERT INTO docs VALUES ('a')").await;
-    let row = || plane.plane.sharing(Protocol::Pgsql).remove(0);
     while row().objects.is_empty() && row().age.unwrap().as_secs() < 5 {
         run(&root, "SELECT pg_sleep(0.1)").await;
     }
+    let blocker = block_reads(&server, tenant).await;
     assert_eq!(one(&b, LAST).await, "NULL");
-    eventually("the trigger is seen", POLLING, async || {
+    drop(blocker);
+    eventually("the trigger is seen", PATIENCE, async || {
+        run(&b, &needs_verdict).await;
         !row().objects.is_empty()
     })
     .await;

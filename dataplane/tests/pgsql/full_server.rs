@@ -9,13 +9,11 @@ use crate::support::{POLLING, Setup, directly, one, run};
 #[test]
 async fn open_sessions_need_no_login_for_a_new_verdict() {
     let server = Postgres::start(&[]);
-    // With so many schemas, statements do not wait for their verdicts.
-    let schemas: String = (0..21).map(|n| format!("CREATE SCHEMA s{n}; ")).collect();
     // The role's setting would change the meaning of the catalog's queries.
     let setup =
         "ALTER ROLE demo NOSUPERUSER; ALTER ROLE demo SET standard_conforming_strings = off;
         CREATE TABLE visits (n int); GRANT ALL ON visits TO demo";
-    directly(&server, &format!("{schemas} {setup}"));
+    directly(&server, setup);
     let plane = Setup::writer(&server, 5).start_on(2);
     let clients = [plane.client().await, plane.client().await];
     let row = || plane.plane.sharing(Protocol::Pgsql).pop();

@@ -1,12 +1,13 @@
 //! Row-level security: each client connects for one transaction and sets a tenant there. The
 //! clients share server connections, and must get the answers of a new direct connection.
 
-use quorumsql_config::UnsetSettings;
+use quorumsql_config::{Protocol, UnsetSettings};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wire::pgsql::{
     ErrorFields, Target, describe, parse, query, run_prepared, run_unnamed, sync,
 };
 
+use crate::fixtures::await_first_verdicts;
 use crate::support::{Plane, Setup, UTF8, raw_client_with, user};
 use Request::{Bound, Execute, Pipeline, Prepare, Query};
 
@@ -176,6 +177,9 @@ impl<'a> Lab<'a> {
 
     /// Lets clients of each kind take turns, and returns the number of server logins.
     async fn logins_for(&self, kinds: &[&[Request]]) -> u64 {
+        // Only a verdict lets a connection pass to another client.
+        self.check(&[], 0).await;
+        await_first_verdicts(&self.plane.plane, Protocol::Pgsql).await;
         for tenant in 0..CLIENTS {
             for requests in kinds {
                 self.check(requests, tenant).await;

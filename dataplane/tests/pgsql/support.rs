@@ -16,7 +16,9 @@ use quorumsql_harness::wire::pgsql::Connection;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Config, GenericClient, NoTls, SimpleQueryMessage, ToStatement};
 
-use crate::fixtures::{change_servers, first_state, listen, local_address, plain_user};
+use crate::fixtures::{
+    await_first_verdicts, change_servers, first_state, listen, local_address, plain_user,
+};
 
 /// Writer and reader hostgroups.
 pub(crate) const WRITER: HostgroupId = HostgroupId(10);
@@ -173,13 +175,16 @@ impl Plane {
 
     /// A client logged in as demo.
     pub(crate) async fn client(&self) -> Client {
-        connect(&self.config()).await.expect("demo can log in")
+        let client = connect(&self.config()).await.expect("demo can log in");
+        await_first_verdicts(&self.plane, Protocol::Pgsql).await;
+        client
     }
 
     /// A client that sends single messages, logged in as demo.
     pub(crate) async fn raw_client(&self) -> Connection {
         let raw = raw_client_at(self.port).await;
         assert_eq!(raw.key.id >> 24, 3, "process ids carry the slot");
+        await_first_verdicts(&self.plane, Protocol::Pgsql).await;
         raw
     }
 

@@ -46,6 +46,7 @@ async fn cases(flavour: Flavour) {
     step!(fences::fence_all_refuses_reads_too(&old).await);
     step!(proofs::writes_and_commits_wait_unsent_for_the_proof(&old, &new).await);
     step!(proofs::a_write_without_proof_fails_unsent(&old).await);
+    step!(proofs::the_first_read_of_a_database_needs_no_proof(&old).await);
     step!(proofs::a_transaction_that_has_only_read_commits_without_proof(&old).await);
     step!(proofs::a_success_counts_only_with_a_proof_for_its_server(&old, &new).await);
     step!(proofs::a_strong_read_waits_for_the_proof(&old, &new).await);

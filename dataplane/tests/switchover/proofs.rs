@@ -21,6 +21,7 @@ fn strong(side: &mut ProtocolConfig) {
 
 pub(crate) async fn writes_and_commits_wait_unsent_for_the_proof(old: &Database, new: &Database) {
     let proxy = Proxy::start(old);
+    proxy.read_catalog().await;
     let mut committing = proxy.client(&["BEGIN"]).await;
     let writing = proxy.client(&[]).await;
     proxy.prove(Duration::ZERO);
@@ -73,10 +74,17 @@ pub(crate) async fn a_write_without_proof_fails_unsent(server: &Database) {
     assert_eq!(server.ids(710), "712 713");
 }
 
+pub(crate) async fn the_first_read_of_a_database_needs_no_proof(server: &Database) {
+    let proxy = Proxy::start_with(server, impatient);
+    proxy.prove(Duration::ZERO);
+    proxy.client(&["SELECT id FROM t"]).await;
+}
+
 pub(crate) async fn a_transaction_that_has_only_read_commits_without_proof(server: &Database) {
     const READ: &str = "SELECT id FROM t WHERE id = 715";
     const WRITE: &str = "INSERT INTO t VALUES (716)";
     let proxy = Proxy::start_with(server, impatient);
+    proxy.read_catalog().await;
     let mut client = proxy
         .client(&["BEGIN", "INSERT INTO t VALUES (715)", "COMMIT"])
         .await;
@@ -113,6 +121,7 @@ pub(crate) async fn a_success_counts_only_with_a_proof_for_its_server(
                 impatient(side);
             }
         });
+        proxy.read_catalog().await;
         let mut lock = old.lock(id).await;
         let expected = if id == proven { "ok" } else { unknown(old) };
         let client = proxy.client(&[]).await;

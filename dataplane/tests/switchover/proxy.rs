@@ -16,7 +16,7 @@ use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
 use crate::client::{Client, LIMIT, POLLING};
 use crate::database::Database;
-use crate::fixtures::{listen, local_address, placement};
+use crate::fixtures::{await_first_verdicts, listen, local_address, placement};
 
 const WRITER: HostgroupId = HostgroupId(10);
 const READER: HostgroupId = HostgroupId(20);
@@ -185,6 +185,12 @@ impl Proxy {
             .expect("demo logs in");
         client.run(statements).await;
         client
+    }
+
+    /// Has the catalog read. Until then, any read may be a write through a view.
+    pub(crate) async fn read_catalog(&self) {
+        self.client(&["SELECT 1"]).await;
+        await_first_verdicts(&self.plane, self.protocol).await;
     }
 
     pub(crate) fn failed_copies(&self) -> u64 {

@@ -259,6 +259,7 @@ pub(crate) async fn only_work_that_could_not_run_again_pings(server: &Database) 
             ping_after(silence)(side);
             Arc::make_mut(&mut side.variables).query_digests = has_digests;
         });
+        proxy.read_catalog().await;
         proxy.client(statements).await;
         assert_eq!(proxy.counters().pinged, pings, "{silence} {statements:?}");
     }
@@ -310,12 +311,7 @@ pub(crate) async fn work_after_a_call_waits_for_the_next_writer(old: &Database, 
     }
     let (proxy, relay) = behind_relay(old, ping_after(AT_ONCE)).await;
     // Before the first verdict, a call on a kept connection sends no ping.
-    let _first = proxy.client(&[WRITE]).await;
-    eventually("the first verdict", POLLING, async || {
-        let rows = proxy.plane.sharing(old.protocol());
-        !rows.is_empty() && rows.iter().all(|row| row.verdict != "never read")
-    })
-    .await;
+    proxy.read_catalog().await;
     let writer = proxy.client(&["CALL put(580)"]).await;
     let caller = proxy.client(&["CALL put(581)"]).await;
     let mut idle = proxy.client(&["CALL put(582)"]).await;

@@ -205,7 +205,7 @@ pub trait Dialect: Sized + 'static {
         false
     }
 
-    /// The value of `Dialer::new_defaults` when the backend was new.
+    /// The `Dialer::generation` when the backend was new.
     fn born(_backend: &Self::Backend) -> u64 {
         0
     }

@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 /// The work that each budget allows at once, after a quiet time.
 const BURST: Duration = Duration::from_secs(5);
-/// How long a server counts as [`Budgets::is_short`] after a reader has had to wait.
+/// The same for [`Priority::Due`] on a crowded server. A first read costs as much as hundreds of
+/// statements, and many of its databases may see fewer.
+const CROWDED_BURST: Duration = Duration::from_millis(500);
+/// How long a budget counts as [`Budgets::is_short`] after a reader has had to wait.
 const SHORT_FOR: Duration = Duration::from_secs(60);
 
 /// The reason for a read.
@@ -12,10 +15,9 @@ const SHORT_FOR: Duration = Duration::from_secs(60);
 pub(super) enum Priority {
     /// The reader looks for changes.
     Routine,
-    /// A verdict is in doubt, but no statement waits for it yet.
+    /// A verdict is missing or in doubt, but nobody waits for it yet.
     Due,
-    /// A statement waits for the verdict, or a database or schema has come into use. Such a read has
-    /// no budget, because a later one would cost the server the same.
+    /// A client waits for the verdict, or a MySQL schema has come into use. Such a read has no budget.
     Needed,
 }
 
@@ -35,7 +37,7 @@ impl Priority {
 pub(super) struct Budgets {
     /// The times at which the buckets will be empty.
     empty_at: [Option<Instant>; 3],
-    last_refusal: Option<Instant>,
+    last_refusal: [Option<Instant>; 3],
 }
 
 impl Budgets {
@@ -45,18 +47,22 @@ impl Budgets {
     }
 
     /// Whether a read may begin now.
-    pub(super) fn admit(&mut self, priority: Priority, now: Instant) -> bool {
-        let limit = now + BURST * priority.spacing();
+    pub(super) fn admit(&mut self, priority: Priority, is_crowded: bool, now: Instant) -> bool {
+        let burst = match priority {
+            Priority::Due if is_crowded => CROWDED_BURST,
+            _ => BURST,
+        };
+        let limit = now + burst * priority.spacing();
         let is_admitted = self.empty_at[priority as usize].is_none_or(|at| at <= limit);
         if !is_admitted {
-            self.last_refusal = Some(now);
+            self.last_refusal[priority as usize] = Some(now);
         }
         is_admitted
     }
 
-    /// Whether verdicts grow old because the readers back off.
-    pub(super) fn is_short(&self, now: Instant) -> bool {
-        self.last_refusal.is_some_and(|at| now - at < SHORT_FOR)
+    /// Whether reads of this `priority` are being put off.
+    pub(super) fn is_short(&self, priority: Priority, now: Instant) -> bool {
+        self.last_refusal[priority as usize].is_some_and(|at| now - at < SHORT_FOR)
     }
 }
 
@@ -71,12 +77,12 @@ mod tests {
         let mut spent = Duration::ZERO;
         for poll in 0..1800 {
             let now = start + Duration::from_secs(2 * poll);
-            if budgets.admit(priority, now) {
+            if budgets.admit(priority, false, now) {
                 budgets.charge(priority, cost, now);
                 spent += cost;
             }
         }
-        assert!(!budgets.is_short(start + Duration::from_secs(3600) + SHORT_FOR));
+        assert!(!budgets.is_short(priority, start + Duration::from_secs(3600) + SHORT_FOR));
         spent.as_secs()
     }
 
@@ -87,5 +93,18 @@ mod tests {
         assert_eq!(spent(Priority::Due, second), 3600 / 10 + 5);
         assert_eq!(spent(Priority::Routine, second / 10), 180);
         assert_eq!(spent(Priority::Needed, second), 1800);
+    }
+
+    #[test]
+    fn a_crowded_server_puts_off_first_reads_but_no_polls() {
+        let mut budgets = Budgets::default();
+        let now = Instant::now();
+        for priority in [Priority::Routine, Priority::Due] {
+            budgets.charge(priority, 2 * CROWDED_BURST, now);
+            assert!(budgets.admit(priority, false, now));
+            let is_poll = priority == Priority::Routine;
+            assert_eq!(budgets.admit(priority, true, now), is_poll);
+        }
+        assert!(budgets.is_short(Priority::Due, now) && !budgets.is_short(Priority::Routine, now));
     }
 }

@@ -216,7 +216,7 @@ impl Catalog {
     }
 
     /// Whether this catalog finds state that connections shared under `older` may already hold.
-    /// A new routine counts only if its name is among the `missed`: any other call has waited for it.
+    /// A new routine counts only if its name is among the `missed`: any other call was held for it.
     pub(super) fn is_stricter_than(&self, older: &Self, missed: &Names) -> bool {
         let was_missed = |key: &str| {
             (missed.keys()).is_none_or(|keys| keys.contains(&NameKey::of(key.as_bytes())))
@@ -302,11 +302,6 @@ impl Catalog {
         self.is_read() && is_complete && self.has_no_hidden_code()
     }
 
-    /// Whether no account has shown any database or schema yet, nor been refused.
-    pub(super) fn is_blank(&self) -> bool {
-        self.schemas.is_empty() && self.source != CatalogSource::NotGranted
-    }
-
     /// Whether a cached plan may contain the value of a setting.
     pub fn may_freeze_settings(&self) -> bool {
         self.freezes_settings || self.is_never_read()
@@ -381,6 +376,13 @@ impl Catalog {
     /// Whether the catalog has no routine with this key.
     pub(super) fn lacks(&self, key: &str) -> bool {
         !self.routines.contains_key(key)
+    }
+
+    /// Whether the catalog proves that none of the names that a statement calls is a stored routine.
+    pub fn lacks_all(&self, protocol: Protocol, schema: &str, facts: &StatementFacts) -> bool {
+        let lacks =
+            |name: &str| !name.is_empty() && self.lacks(&routine_key(protocol, schema, name));
+        self.is_read() && facts.calls.iter().all(|name| lacks(name))
     }
 
     /// Judges the routines that a statement calls.

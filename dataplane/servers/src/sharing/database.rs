@@ -54,8 +54,6 @@ pub struct Databases {
     quotas: Mutex<HashMap<(Protocol, ServerAddress), Arc<Quota>>>,
     /// Entries have been dropped, so a new entry's database may have been in use before.
     has_forgotten: AtomicBool,
-    /// The writer hostgroups that have had an entry.
-    hostgroups: Mutex<HashSet<(Protocol, HostgroupId)>>,
     /// The writer hostgroups whose missing grant has been logged.
     logged_grants: Mutex<HashSet<(Protocol, HostgroupId)>>,
     /// The thread that judges catalogs, one at a time, so that workers are not held up.
@@ -66,7 +64,7 @@ pub(super) struct Database {
     pub(super) key: Key,
     /// Changes when the verdict changes, comes into doubt or is cleared.
     pub(super) epoch: AtomicU64,
-    /// PostgreSQL: counts the notices of DDL, most of which leave the epoch as it is.
+    /// Counts the notices of DDL. Most of PostgreSQL's leave the epoch as it is.
     pub(super) ddl_count: AtomicU64,
     pub(super) state: Mutex<State>,
     pub(super) read_settings: ReadSettings,
@@ -90,6 +88,16 @@ impl Database {
     pub(super) fn announce_doubt(&self) {
         self.advance_epoch();
         self.wake.notify_one();
+    }
+
+    /// Has the read for `ticket` begin at once, because a client waits for it.
+    pub(super) fn need(&self, state: &mut State, ticket: u64) {
+        if state.requests.need(ticket) {
+            if state.attempt_began.is_none() {
+                state.requests.restart_waits(Instant::now());
+            }
+            self.wake.notify_one();
+        }
     }
 
     /// Records that a statement has got a connection while the verdict is in doubt. Returns the
@@ -178,10 +186,8 @@ impl Databases {
                 all.retain(|_, database| database.state.lock().reader.has_task());
                 self.has_forgotten.store(true, Ordering::Relaxed);
             }
-            let is_first = self.hostgroups.lock().insert((key.protocol, key.hostgroup));
             Arc::clone(all.entry(key.clone()).or_insert_with(|| {
                 let mut state = State::default();
-                state.requests.is_first = is_first;
                 state.connections.were_unjudged = self.has_forgotten.load(Ordering::Relaxed);
                 Arc::new(Database {
                     key: key.clone(),
@@ -256,6 +262,7 @@ impl Databases {
         database.ddl_count.fetch_add(1, Ordering::Release);
         state.tables = None;
         state.ddl.add(definition);
+        state.last_ddl = Some(Instant::now());
         if state.judge_ddl(Instant::now()) {
             database.announce_doubt();
         }
@@ -266,6 +273,7 @@ impl Databases {
         for database in self.select(Protocol::Mysql, |key| key.hostgroup == hostgroup) {
             let state = &mut *database.state.lock();
             if state.demand.note_change(ddl, &state.catalog) {
+                database.ddl_count.fetch_add(1, Ordering::Release);
                 database.advance_epoch();
             }
         }

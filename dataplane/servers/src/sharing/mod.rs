@@ -24,14 +24,16 @@
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
-//! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer; `requests::Purpose`
-//! has the few reasons to wait instead. Step 2 must wait for the verdict, because the question needs
-//! names: PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account.
-//! Asking for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
+//! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer at once; only a
+//! read that would lose its replica, or be refused as a write, waits. Step 2 must wait for the verdict,
+//! because the question needs names: PostgreSQL lists no custom setting, and MySQL lists no session
+//! state to an ordinary account. Asking for all kinds at once would miss a tenant's id, and the reset
+//! would take that id from its client.
 //!
 //! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
 //! of them needs it and the verdict is late, the server is asked for all that needs no name, and the
 //! connection is reset. The session then ends if the verdict shows that it may have lost state.
+//! So a late verdict costs little, and a read that nobody waits for is put off (`budget`).
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
@@ -44,6 +46,7 @@
 mod accounts;
 mod budget;
 mod catalog;
+mod connections;
 mod database;
 mod dependents;
 mod errand;
@@ -76,11 +79,12 @@ pub use accounts::ClientLogin;
 pub use catalog::{Catalog, CatalogSource, MissingName};
 pub use database::{Databases, Key, may_add_code};
 pub use hold::Hold;
-pub use mysql::ddl::composes_ddl;
+pub use mysql::ddl::{composes_ddl, only_defines};
 pub use mysql::grants::Grants;
 pub use notice::Notice;
 pub use object::CodeEffects;
 pub use record::Finding;
+pub use requests::{MAX_WAIT, REPLICA_WAIT};
 pub use sequences::SequenceUse;
 pub use settings::Asked;
 pub use survey::{CatalogSurvey, SurveyedCode};

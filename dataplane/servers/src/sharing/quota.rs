@@ -33,6 +33,7 @@ pub(super) struct Quota {
     last_wait: Mutex<Option<Instant>>,
     /// The server's newest [`Snapshot::text`], and when it was asked for.
     snapshot: Mutex<Option<(Instant, String)>>,
+    accounts: Mutex<Option<String>>,
 }
 
 /// A server's state from before a catalog was read: PostgreSQL's list of finished transactions, or
@@ -55,6 +56,7 @@ impl Default for Quota {
             wanted: Notify::new(),
             last_wait: Mutex::default(),
             snapshot: Mutex::default(),
+            accounts: Mutex::default(),
         }
     }
 }
@@ -82,7 +84,14 @@ impl Quota {
 
     /// Whether the budget lets a read begin now.
     pub(super) fn admits(&self, priority: Priority) -> bool {
-        self.budgets.lock().admit(priority, Instant::now())
+        let is_crowded = self.is_crowded();
+        (self.budgets.lock()).admit(priority, is_crowded, Instant::now())
+    }
+
+    /// Records that a reader has found the server's accounts changed to this hash. Returns `false` if
+    /// the reader of another database has found that before.
+    pub(super) fn note_accounts(&self, hash: &str) -> bool {
+        self.accounts.lock().replace(hash.into()).as_deref() != Some(hash)
     }
 
     pub(super) fn has_free_turn(&self) -> bool {

@@ -20,6 +20,7 @@ use quorumsql_wire::sql::NameKey;
 use tokio::sync::SemaphorePermit;
 
 use super::accounts::{Account, Accounts, Failure, Owner, unless_refused};
+use super::budget::Priority;
 use super::catalog::Catalog;
 use super::database::{Database, MAX_READERS};
 use super::errand::Unanswered;
@@ -54,7 +55,7 @@ const MAX_NAMES: usize = 64;
 pub(super) struct ReadResult {
     /// `None` if the catalog is unchanged.
     pub(super) catalog: Option<Catalog>,
-    /// MySQL: see [`Connections::accounts`](super::state::Connections::accounts).
+    /// See [`Connections::accounts`](super::connections::Connections::accounts).
     pub(super) accounts: Option<String>,
     /// The grant for lack of which the server does not show its code.
     pub(super) refusal: Option<String>,
@@ -158,7 +159,7 @@ pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &
         return;
     }
     state.reader = ReaderPhase::Running;
-    state.requests.note_reader(Instant::now());
+    state.requests.restart_waits(Instant::now());
     state.clients.uses = uses;
     let reader = Reader {
         catalogs: Rc::clone(catalogs),
@@ -190,11 +191,11 @@ impl Reader {
 
     async fn run(&self) {
         let mut memory = self.state().memory.take().unwrap_or_default();
-        loop {
+        let is_put_off = loop {
             if let Some(server) = self.server() {
                 let quota = (self.catalogs.databases).quota(server.protocol, &server.address);
                 if !self.await_budget(&quota).await {
-                    break;
+                    break true;
                 }
                 self.visit(&server, &quota, &mut memory).await;
             } else {
@@ -208,9 +209,9 @@ impl Reader {
                 state.requests.is_in_doubt() || state.has_lapsed
             };
             if !self.next_attempt(|| lacks_verdict).await || self.state().awaits_login() {
-                break;
+                break false;
             }
-        }
+        };
         let state = &mut *self.state();
         state.memory = Some(memory);
         // After a PAUSE or a DROP DATABASE, the name may stand for another database.
@@ -220,7 +221,7 @@ impl Reader {
         state.reader = ReaderPhase::Absent;
         let _uses = take(&mut state.clients.uses);
         // A request may have come meanwhile, or by a name that is not paused.
-        if state.requests.is_pending() {
+        if state.requests.is_pending() && !is_put_off {
             ensure(&self.catalogs, &self.database, state);
             self.database.attempts.send_replace(());
         }
@@ -248,17 +249,27 @@ impl Reader {
         visit.memory.accounts = take(&mut visit.accounts.known);
     }
 
-    /// Waits until the budget admits the next attempt. Returns `false` if none is needed any more.
+    /// Waits until the budget admits the next attempt, and for a pause in a migration until a poll is
+    /// due. Returns `false` if no attempt is needed any more.
     async fn await_budget(&self, quota: &Arc<Quota>) -> bool {
-        self.state().quota = Some(Arc::clone(quota));
-        while !quota.admits(self.state().requests.priority()) {
-            self.await_wake_or_tick().await;
-            let state = self.state();
-            if self.is_paused(&state) || !state.needs_polls(Instant::now()) {
-                return false;
+        let due = self.ticker().now() + POLL_TICKS;
+        loop {
+            {
+                let state = &mut *self.state();
+                let now = Instant::now();
+                state.quota = Some(Arc::clone(quota));
+                let is_early = self.ticker().now() < due && state.is_being_changed(now);
+                if !is_early && quota.admits(state.requests.priority()) {
+                    return true;
+                }
+                if self.is_paused(state) || !state.needs_polls(now) {
+                    return false;
+                }
+                state.attempt_began = None;
+                state.requests.restart_waits(now);
             }
+            self.await_wake_or_tick().await;
         }
-        true
     }
 
     /// Waits for a request or, as long as `polls` is true, for the next poll. Returns `false` if
@@ -295,14 +306,14 @@ impl Reader {
     /// Waits for this many `ticks`, unless the verdict is awaited: a login is then quicker.
     async fn await_ticks(&self, ticks: u64) {
         tokio::select! {
-            () = self.urgent() => {}
+            () = self.needed() => {}
             () = self.ticker().reaches(self.ticker().now() + ticks) => {}
         }
     }
 
-    /// Completes when a statement or a connection waits for the verdict.
-    async fn urgent(&self) {
-        while !self.state().requests.is_urgent() {
+    /// Completes when a client waits for the verdict.
+    async fn needed(&self) {
+        while self.state().requests.priority() != Priority::Needed {
             self.database.wake.notified().await;
         }
     }
@@ -401,7 +412,9 @@ impl Visit<'_> {
         }
         // The statement that has caused a routine poll runs first. It would otherwise open a second
         // connection.
-        reader.await_ticks(1).await;
+        if !reader.state().requests.is_urgent() {
+            reader.await_ticks(1).await;
+        }
         let (mut attempt, roles) = {
             let state = &mut *reader.state();
             if state.requests.must_read {
@@ -442,25 +455,27 @@ impl Visit<'_> {
         true
     }
 
-    /// Waits for a turn. Returns `false` after a PAUSE, or if another server is to be read.
+    /// Waits for a turn. Returns `false` after a PAUSE, if another server is to be read, or if the
+    /// readers ahead have used up the budget.
     async fn await_turn(&mut self) -> bool {
         let reader = self.reader;
         let turn = async {
             if self.memory.is_slow {
                 self.slow = self.quota.slow.acquire().await.ok();
             }
-            self.turn = self.quota.turn(reader.urgent()).await;
+            self.turn = self.quota.turn(reader.needed()).await;
         };
         let needless = async {
             while !reader.is_paused(&reader.state()) && reader.reads_from(self.accounts.server) {
                 reader.ticker().next_tick().await;
             }
         };
-        tokio::select! {
+        let has_turn = tokio::select! {
             biased;
             () = turn => true,
             () = needless => false,
-        }
+        };
+        has_turn && self.quota.admits(reader.state().requests.priority())
     }
 
     /// Waits for the next attempt. Returns `false` if the turn is needed elsewhere, or no longer here.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::Protocol;
@@ -12,13 +13,19 @@ use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
+use super::state::MAX_AGE;
 use super::{Catalogs, CodeEffects, View};
 
 /// The most different statements of a record. A connection with more is closed.
 const MAX_STATEMENTS: usize = 256;
 
-/// A statement with its MySQL schema.
-type Recorded = (Box<str>, Rc<KnownStatement>);
+struct Recorded {
+    /// MySQL: the schema in which the statement has run.
+    schema: Box<str>,
+    statement: Rc<KnownStatement>,
+    /// MySQL: the server has answered that a routine does not exist.
+    is_refused: bool,
+}
 
 pub(super) struct Record {
     pub(super) database: Arc<Database>,
@@ -28,6 +35,9 @@ pub(super) struct Record {
     first_ticket: u64,
     pub(super) ticket: u64,
     statements: Vec<Recorded>,
+    began: Instant,
+    /// The database's count of DDL at that time.
+    ddl_count: u64,
     pub(super) has_call: bool,
     pub(super) has_write: bool,
 }
@@ -57,6 +67,8 @@ impl Record {
             first_ticket: 0,
             ticket: 0,
             statements: Vec::new(),
+            began: Instant::now(),
+            ddl_count: view.database.borrow().ddl_count.load(Ordering::Acquire),
             has_call: false,
             has_write: false,
         }
@@ -66,13 +78,13 @@ impl Record {
         Arc::ptr_eq(&self.database, &view.database.borrow())
     }
 
-    /// See [`Hold::record`](super::Hold::record).
+    /// See [`Hold::record`](super::Hold::record). Each statement comes with whether it was refused.
     pub(super) fn extend<'s>(
         &mut self,
         catalogs: &Rc<Catalogs>,
         view: &View,
         schema: &str,
-        statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
+        statements: impl IntoIterator<Item = (&'s Rc<KnownStatement>, bool)>,
         has_ddl: bool,
     ) {
         let ticket_for =
@@ -80,13 +92,18 @@ impl Record {
         // A MySQL user's catalog has given way to that of all users, or the reverse.
         if !self.is_of(view) {
             self.database = Arc::clone(&view.database.borrow());
-            let tickets = (self.statements.iter()).map(|(schema, known)| ticket_for(schema, known));
+            let tickets = (self.statements.iter()).map(|it| ticket_for(&it.schema, &it.statement));
             self.ticket = tickets.max().unwrap_or(0);
         }
         self.ticket = self.ticket.max(self.database.note_held(has_ddl));
-        for statement in statements {
-            self.ticket = self.ticket.max(ticket_for(schema, statement));
-            self.add(schema, statement);
+        for (statement, is_refused) in statements {
+            let ticket = ticket_for(schema, statement);
+            // The read must see the code that has run, before further DDL replaces it.
+            if ticket > 0 && !statement.has_ddl {
+                self.database.state.lock().last_ddl = None;
+            }
+            self.ticket = self.ticket.max(ticket);
+            self.add(schema, statement, is_refused);
         }
         if self.first_ticket == 0 {
             self.first_ticket = self.ticket;
@@ -95,8 +112,8 @@ impl Record {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
-        for (schema, statement) in &other.statements {
-            self.add(schema, statement);
+        for recorded in &other.statements {
+            self.add(&recorded.schema, &recorded.statement, recorded.is_refused);
         }
     }
 
@@ -120,7 +137,7 @@ impl Record {
         is_late && (is_given_up || is_in_the_way && is_server_full)
     }
 
-    pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
+    pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>, is_refused: bool) {
         // DDL names the code that it defines without running it.
         if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;
@@ -128,8 +145,10 @@ impl Record {
         self.has_call |=
             statement.effects.contains(Effects::CALLS_UNKNOWN) || !statement.suspects.is_empty();
         self.has_write |= statement.writes || self.has_call;
-        let is_same = |(known_schema, known): &Recorded| {
-            **known_schema == *schema
+        let is_same = |recorded: &Recorded| {
+            let known = &recorded.statement;
+            *recorded.schema == *schema
+                && recorded.is_refused == is_refused
                 && known.digest_text == statement.digest_text
                 && known.names == statement.names
                 && known.calls == statement.calls
@@ -137,11 +156,15 @@ impl Record {
                 && known.qualifiers == statement.qualifiers
         };
         if self.statements.len() < MAX_STATEMENTS && !self.statements.iter().any(is_same) {
-            self.statements.push((schema.into(), Rc::clone(statement)));
+            self.statements.push(Recorded {
+                schema: schema.into(),
+                statement: Rc::clone(statement),
+                is_refused,
+            });
         }
     }
 
-    /// The verdict, if it has come, on a connection that was `born` at this `Dialer::new_defaults`.
+    /// The verdict, if it has come, on a connection that was `born` in this generation.
     pub(super) fn verdict(&self, born: u64) -> Option<Outcome> {
         let state = self.database.state.lock();
         let catalog =
@@ -156,7 +179,12 @@ impl Record {
         let mut found = CodeEffects::default();
         let mut cause = None;
         let protocol = self.database.key.protocol;
-        for (schema, statement) in &self.statements {
+        for recorded in &self.statements {
+            let (schema, statement) = (&recorded.schema, &recorded.statement);
+            if recorded.is_refused && catalog.lacks_all(protocol, schema, statement) {
+                is_clean = false;
+                continue;
+            }
             let now = catalog.judge_whole(protocol, schema, statement, MissingName::Absent);
             let followed =
                 (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
@@ -170,12 +198,19 @@ impl Record {
                 found = found.with(&now);
             }
         }
+        // MySQL: after further DDL, the verdict may have missed the code that has run. A routine that
+        // was dropped during the read looks unreadable until the next poll.
+        let is_overtaken = protocol == Protocol::Mysql
+            && self.database.ddl_count.load(Ordering::Acquire) != self.ddl_count;
+        if is_overtaken && found.is_unreadable() && self.began.elapsed() < MAX_AGE {
+            return None;
+        }
         Some(match cause {
             Some(statement) => Outcome::Found(Finding {
                 code: found,
                 statement: Rc::clone(statement),
             }),
-            None if is_clean && !is_too_old => Outcome::Clean,
+            None if is_clean && !is_too_old && !is_overtaken => Outcome::Clean,
             None => Outcome::Unclean,
         })
     }

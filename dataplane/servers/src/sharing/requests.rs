@@ -7,28 +7,10 @@ use std::time::{Duration, Instant};
 
 use super::budget::Priority;
 
-/// The longest that anybody waits for a catalog reader that makes no progress.
-const MAX_WAIT: Duration = Duration::from_secs(3);
+/// The longest that a client who would otherwise fail waits for a reader that makes no progress.
+pub const MAX_WAIT: Duration = Duration::from_secs(3);
 /// The same for a read that could run on a replica, and would otherwise go to the writer.
-const REPLICA_WAIT: Duration = Duration::from_millis(100);
-
-/// Why a client waits for the reader. Any other statement runs at once, and its connection is held.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Purpose {
-    /// The node has just started, and knows no catalog of the hostgroup. All clients come at once
-    /// then, and each would hold a connection until the verdict.
-    FirstCatalog,
-    /// A read may run on a replica only with a verdict.
-    Replica,
-    /// The database has not been polled for some seconds. Code that was created directly on the
-    /// server before that may have left state on the pool's idle connections.
-    Poll,
-    /// MySQL: the statement's schema is unread or has changed. A trigger there may read the session's
-    /// last id or counts, which must be put on the connection first.
-    Schema,
-    /// A new session must not get the pooled connection of an account that has been revoked.
-    Accounts,
-}
+pub const REPLICA_WAIT: Duration = Duration::from_millis(100);
 
 /// The tickets of one catalog.
 #[derive(Clone, Copy, Debug)]
@@ -39,24 +21,16 @@ pub(super) struct Requests {
     pub(super) attempted: u64,
     /// The newest ticket that has a verdict; 0 before the first verdict.
     pub(super) cleared: u64,
-    /// The newest ticket that the running attempt serves.
-    pub(super) running: u64,
-    /// The newest ticket whose attempt has read the accounts, which it does before the code.
-    pub(super) accounts_read: u64,
     /// The ticket for a missing or outdated verdict, which all statements need.
     pub(super) outdated: u64,
     /// The ticket that must be cleared before any connection passes to another client.
     pub(super) doubted: u64,
     /// PostgreSQL: the next attempt must read the catalog, whatever its poll finds.
     pub(super) must_read: bool,
-    /// The last value of `outdated` whose verdict was late.
-    overdue: u64,
     /// The newest ticket that only some statements need: for a routine, a schema or DDL.
     partial: u64,
     /// The newest ticket of [`Priority::Needed`].
     needed: u64,
-    /// This is the first catalog of its hostgroup, and is not known to be large.
-    pub(super) is_first: bool,
     /// The last attempt could not reach its server.
     pub(super) is_unreachable: bool,
     /// When the reader got its work, or last brought a verdict.
@@ -70,15 +44,11 @@ impl Default for Requests {
             issued: 1,
             attempted: 1,
             cleared: 0,
-            running: 0,
-            accounts_read: 0,
             outdated: 0,
             doubted: 1,
             must_read: false,
-            overdue: 0,
             partial: 0,
-            needed: 1,
-            is_first: false,
+            needed: 0,
             is_unreachable: false,
             progress: None,
         }
@@ -96,9 +66,8 @@ impl Requests {
         self.issued
     }
 
-    /// Records that a reader starts. Another node's DDL may have issued a ticket long before anybody
-    /// needed the catalog here, so the wait for that ticket begins only now.
-    pub(super) fn note_reader(&mut self, now: Instant) {
+    /// Records that no reader has been at work so far, so that the waits for one begin only now.
+    pub(super) fn restart_waits(&mut self, now: Instant) {
         if self.is_pending() {
             self.progress = Some(now);
         }
@@ -115,9 +84,11 @@ impl Requests {
         self.partial
     }
 
-    /// Frees the read for `ticket` from the budget.
-    pub(super) fn need(&mut self, ticket: u64) {
+    /// Frees the read for `ticket` from the budget. Returns whether no read was needed before.
+    pub(super) fn need(&mut self, ticket: u64) -> bool {
+        let was_needed = self.needed > self.cleared;
         self.needed = self.needed.max(ticket.min(self.issued));
+        !was_needed && self.needed > self.cleared
     }
 
     pub(super) fn priority(&self) -> Priority {
@@ -139,17 +110,7 @@ impl Requests {
         }
     }
 
-    /// Returns `true` once for each outdated verdict whose poll has failed or is late.
-    pub(super) fn note_overdue(&mut self, now: Instant) -> bool {
-        let is_new = self.outdated > self.cleared.max(self.overdue)
-            && (self.outdated <= self.attempted || self.is_late(now));
-        if is_new {
-            self.overdue = self.outdated;
-        }
-        is_new
-    }
-
-    /// Whether a statement or a connection waits for the verdict.
+    /// Whether there is more to do than a routine poll.
     pub(super) fn is_urgent(&self) -> bool {
         self.is_pending() || self.is_in_doubt()
     }
@@ -180,23 +141,14 @@ impl Requests {
         self.progress.is_none_or(|since| since + MAX_WAIT <= now)
     }
 
-    /// When a wait for `ticket` that begins `now` ends at the latest; `None` if there is no wait.
-    pub(super) fn deadline(&self, purpose: Purpose, ticket: u64, now: Instant) -> Option<Instant> {
-        let limit = match purpose {
-            Purpose::Replica => REPLICA_WAIT,
-            Purpose::FirstCatalog | Purpose::Poll | Purpose::Schema | Purpose::Accounts => MAX_WAIT,
-        };
-        Some(self.progress? + limit).filter(|end| *end > now && !self.has_served(purpose, ticket))
+    /// When a wait with this `limit` for `ticket` ends at the latest; `None` if there is no wait.
+    pub(super) fn deadline(&self, ticket: u64, limit: Duration, now: Instant) -> Option<Instant> {
+        Some(self.progress? + limit).filter(|end| *end > now && !self.has_served(ticket))
     }
 
     /// Whether a wait for `ticket` is over.
-    pub(super) fn has_served(&self, purpose: Purpose, ticket: u64) -> bool {
+    pub(super) fn has_served(&self, ticket: u64) -> bool {
         ticket.min(self.issued) <= self.attempted
-            || match purpose {
-                Purpose::FirstCatalog => !self.is_first,
-                Purpose::Replica | Purpose::Poll | Purpose::Schema => false,
-                Purpose::Accounts => ticket <= self.accounts_read,
-            }
     }
 }
 
@@ -217,7 +169,7 @@ mod tests {
         assert!(requests.is_in_doubt() && requests.needs_writer(ddl) && !requests.needs_writer(0));
         requests.note_attempt(requests.issued, false, now);
         assert!(requests.is_in_doubt());
-        assert!(requests.has_served(Purpose::Replica, requests.issued));
+        assert!(requests.has_served(requests.issued));
         requests.note_attempt(requests.issued, true, now);
         assert!(!requests.is_in_doubt());
     }
@@ -241,8 +193,8 @@ mod tests {
         let now = Instant::now();
         let ticket = requests.issue_partial(now);
         let later = now + 2 * MAX_WAIT;
-        requests.note_reader(later);
-        let end = requests.deadline(Purpose::Replica, ticket, later);
+        requests.restart_waits(later);
+        let end = requests.deadline(ticket, REPLICA_WAIT, later);
         assert_eq!(end, Some(later + REPLICA_WAIT));
     }
 
@@ -253,23 +205,9 @@ mod tests {
         let first = requests.issue(now);
         let later = now + 2 * MAX_WAIT;
         let second = requests.issue(later);
-        let waits = |requests: &Requests| requests.deadline(Purpose::Replica, second, later);
+        let waits = |requests: &Requests| requests.deadline(second, REPLICA_WAIT, later);
         assert!(waits(&requests).is_none() && requests.is_late(later));
         requests.note_attempt(first, true, later);
         assert!(waits(&requests).is_some());
-    }
-
-    #[test]
-    fn a_login_waits_only_for_the_accounts_and_a_statement_only_for_the_first_catalog() {
-        let mut requests = Requests::default();
-        let now = Instant::now();
-        requests.note_outdated(now);
-        let ticket = requests.outdated;
-        assert!(requests.has_served(Purpose::FirstCatalog, ticket));
-        requests.is_first = true;
-        assert!(!requests.has_served(Purpose::FirstCatalog, ticket));
-        assert!(!requests.has_served(Purpose::Accounts, ticket));
-        requests.accounts_read = ticket;
-        assert!(requests.has_served(Purpose::Accounts, ticket) && requests.needs_writer(0));
     }
 }

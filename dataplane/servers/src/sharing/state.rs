@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumsql_wire::sql::Names;
-
 use super::accounts::{ClientLogin, Failure};
+use super::budget::Priority;
 use super::catalog::Catalog;
+use super::connections::Connections;
 use super::errand::Errand;
 use super::mysql::demand::Demand;
 use super::pgsql::ddl::UnreadDdl;
@@ -20,9 +20,11 @@ use crate::pool::DatabaseUse;
 /// The age of a verdict at which a statement causes a poll, if the reader has no turn.
 const POLL_AGE: Duration = Duration::from_millis(2500);
 /// The age at which a verdict proves nothing any more, if the reader has no turn.
-const MAX_AGE: Duration = Duration::from_millis(4500);
+pub(super) const MAX_AGE: Duration = Duration::from_millis(4500);
 /// A reader ends after this time without a statement.
 pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
+/// The time without DDL after which a migration counts as over.
+const DDL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of one database, which all workers share.
 #[derive(Default)]
@@ -51,6 +53,10 @@ pub(super) struct State {
     pub(super) vacated: Option<Instant>,
     /// PostgreSQL's partial doubts.
     pub(super) ddl: UnreadDdl,
+    /// PostgreSQL: the time of the last DDL, unless a statement may have run its code since.
+    pub(super) last_ddl: Option<Instant>,
+    /// The connections that were given up since the last verdict, because its read was put off.
+    pub(super) forgone: u32,
     /// PostgreSQL: the tables of the last poll, until the next DDL.
     pub(super) tables: Option<Arc<Tables>>,
     /// MySQL's partial doubts.
@@ -128,23 +134,6 @@ pub(super) struct Clients {
     pub(super) last_use: Option<Instant>,
 }
 
-/// The facts that decide which of the pool's connections are still fit.
-#[derive(Default)]
-pub(super) struct Connections {
-    /// Connections opened before this value of `Dialer::new_defaults` were shared under a verdict
-    /// that proved too lenient, and must not be reused.
-    pub(super) oldest: u64,
-    /// Connections have been shared without a catalog.
-    pub(super) were_unjudged: bool,
-    /// The called names that the catalog has lacked since the last verdict.
-    pub(super) asked: Names,
-    /// The names that were `asked` before the last verdict. If that lacks them too, their calls count
-    /// as harmless, like those of built-in functions, until a poll finds a routine of that name.
-    pub(super) missed: Names,
-    /// A hash of the accounts and defaults that decide who may log in, and with which settings.
-    pub(super) accounts: Option<String>,
-}
-
 impl State {
     pub(super) fn verdict(&self, now: Instant) -> Verdict {
         if self.catalog.is_never_read() {
@@ -206,19 +195,39 @@ impl State {
         }
         if age >= MAX_AGE {
             self.requests.note_outdated(now);
-            if !was_in_use {
-                self.requests.need(self.requests.outdated);
-            }
         }
         age >= MAX_AGE
     }
 
     /// Whether the verdict ages only because the server's budget allows no earlier poll.
     fn is_backing_off(&self, now: Instant) -> bool {
-        let is_short = |quota: &Arc<Quota>| quota.budgets.lock().is_short(now);
         !self.has_lapsed
             && self.freshness.verified.is_some()
-            && self.quota.as_ref().is_some_and(is_short)
+            && (self.is_short(Priority::Routine, now)
+                || self.requests.has_partial_doubt() && self.is_short(Priority::Due, now))
+    }
+
+    fn is_short(&self, priority: Priority, now: Instant) -> bool {
+        (self.quota.as_ref()).is_some_and(|quota| quota.budgets.lock().is_short(priority, now))
+    }
+
+    /// Whether the missing verdict may be long in coming, because nobody waits for it.
+    pub(super) fn is_put_off(&self, now: Instant) -> bool {
+        self.requests.priority() == Priority::Due && self.is_short(Priority::Due, now)
+    }
+
+    /// Whether a read that nobody waits for would be outdated at once.
+    pub(super) fn is_being_changed(&self, now: Instant) -> bool {
+        self.requests.priority() == Priority::Due
+            && self.reader != ReaderPhase::Stopping
+            && self.last_ddl.is_some_and(|last| now - last < DDL_PAUSE)
+    }
+
+    /// Whether a new session can rely on the polls to notice a change of its account. A full server
+    /// admits no login that could stand in for them.
+    pub(super) fn watches_accounts(&self) -> bool {
+        self.requests.doubted <= self.requests.cleared
+            || matches!(self.problem, Some(Failure::Full(_)))
     }
 
     /// PostgreSQL: asks for a read if the unread DDL puts a statement in doubt, and returns whether so.
@@ -252,6 +261,7 @@ impl State {
         self.problem = refusal.map(Failure::NotGranted);
         self.has_lapsed = false;
         self.has_asked_again = false;
+        self.forgone = 0;
     }
 
     /// Records that the attempt which `began` then has got no answer. Returns whether the last
@@ -272,11 +282,6 @@ impl State {
         self.problem = Some(failure);
         self.has_lapsed = !holds;
         holds
-    }
-
-    /// Whether statements wait for the verdict, as [`Purpose::FirstCatalog`](super::requests::Purpose).
-    pub(super) fn awaits_first_catalog(&self) -> bool {
-        self.requests.is_first && self.catalog.is_blank()
     }
 
     /// Why no account may read some of the code, with the GRANT that changes that.
@@ -388,6 +393,16 @@ mod tests {
             assert_eq!(state.verdict(now), Verdict::Outdated);
             assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
         }
+    }
+
+    #[test]
+    fn a_migration_puts_off_only_the_read_that_nobody_waits_for() {
+        let now = Instant::now();
+        let mut state = verified_at(now);
+        let ticket = state.requests.issue_partial(now);
+        state.last_ddl = Some(now);
+        assert!(state.is_being_changed(now) && !state.is_being_changed(now + DDL_PAUSE));
+        assert!(state.requests.need(ticket) && !state.is_being_changed(now));
     }
 
     #[test]

@@ -39,7 +39,6 @@ impl Attempt {
     pub(super) fn begin(state: &mut State) -> Self {
         state.attempt_began = Some(Instant::now());
         state.ddl.note_attempt();
-        state.requests.running = state.requests.issued;
         Self {
             priority: state.requests.priority(),
             max_cost: state.read_time + LOCK_WAIT,
@@ -100,7 +99,7 @@ pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadRes
                 && matches!(failure, Failure::Denied(_))
                 && state.connections.accounts.is_some()
             {
-                note_accounts(catalogs, &database.key, state, "denied".into());
+                note_accounts(catalogs, &database.key, state, "denied");
             }
             state.requests.must_read |= attempt.must_read;
             state.note_failure(failure, attempt.began, Instant::now())
@@ -138,14 +137,6 @@ fn count(reader: &Reader, attempt: &Attempt, outcome: &Result<ReadResult, Failur
     stats.catalog_micros.add(micros.try_into().unwrap_or(0));
 }
 
-/// Publishes the hash of the `accounts` before the attempt reads any code, which can take long.
-pub(super) fn publish_accounts(Reader { catalogs, database }: &Reader, accounts: String) {
-    let state = &mut *database.state.lock();
-    note_accounts(catalogs, &database.key, state, accounts);
-    state.requests.accounts_read = state.requests.running;
-    database.attempts.send_replace(());
-}
-
 fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) {
     let loses_proofs = state.catalog.is_read() && key.protocol == Protocol::Pgsql;
     if result.refusal.is_some() && (loses_proofs || state.catalog.is_never_read()) {
@@ -153,14 +144,14 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     }
     state.note_answer(result.refusal, Instant::now());
     if let Some(accounts) = result.accounts {
-        note_accounts(catalogs, key, state, accounts);
+        note_accounts(catalogs, key, state, &accounts);
     }
     if let Some(catalog) = result.catalog {
         if catalog.is_stricter_than(&state.catalog, &state.connections.missed) {
             log_verdicts(key, &state.catalog, &catalog);
             let may_have_run = state.catalog.is_read() && !result.has_only_unused_code;
             if may_have_run || state.connections.were_unjudged {
-                state.connections.oldest = catalogs.worker.dialer.renew_connections();
+                state.connections.oldest = catalogs.worker.dialer.next_generation();
             }
         }
         state.catalog = Arc::new(catalog);
@@ -170,15 +161,19 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     }
 }
 
-/// Keeps new sessions off the present connections if `accounts` differs from the last such hash.
-fn note_accounts(catalogs: &Catalogs, key: &Key, state: &mut State, accounts: String) {
-    let before = state.connections.accounts.replace(accounts);
-    if before.is_some() && before != state.connections.accounts {
-        let dialer = &catalogs.worker.dialer;
-        match key.protocol {
-            Protocol::Mysql => dialer.mysql_accounts.fetch_add(1, Ordering::Relaxed),
-            Protocol::Pgsql => dialer.renew_connections(),
+/// Keeps new sessions off the present connections if `accounts` differs from the last such hash. The
+/// first reader that sees a change of the server does so for all databases and users.
+fn note_accounts(catalogs: &Catalogs, key: &Key, state: &mut State, accounts: &str) {
+    let dialer = &catalogs.worker.dialer;
+    let of_server = accounts.split('/').next().unwrap_or_default();
+    if (state.connections).note_accounts(accounts, dialer, Instant::now())
+        && (state.quota.as_ref()).is_none_or(|quota| quota.note_accounts(of_server))
+    {
+        let oldest = match key.protocol {
+            Protocol::Mysql => &dialer.mysql_accounts,
+            Protocol::Pgsql => &dialer.new_defaults,
         };
+        oldest.fetch_max(dialer.next_generation(), Ordering::Relaxed);
     }
 }
 

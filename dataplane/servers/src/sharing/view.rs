@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_io::driver;
@@ -18,7 +18,7 @@ use super::catalog::{Catalog, CatalogSource, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::{CodeEffects, routine_key};
-use super::requests::{Purpose, Requests};
+use super::requests::Requests;
 use super::sequences::{SequenceUse, Tables};
 use super::state::State;
 use super::{errand, reader};
@@ -128,12 +128,9 @@ pub enum ReadRisk {
     MayWrite,
 }
 
-/// A client's wait for the catalog's reader.
-#[derive(Clone)]
+/// The wait of a read for the verdict, without which it counts as a write.
 pub struct CatalogWait {
-    /// The view of that catalog.
-    pub view: Rc<View>,
-    purpose: Purpose,
+    database: Arc<Database>,
     ticket: u64,
     deadline: Instant,
 }
@@ -141,24 +138,17 @@ pub struct CatalogWait {
 impl CatalogWait {
     /// Waits until the reader has done its work, or until the deadline.
     pub async fn finish(&self, catalogs: &Rc<Catalogs>) {
-        let database = Arc::clone(&self.view.database.borrow());
-        let mut attempts = database.attempts.subscribe();
-        database.state.lock().requests.need(self.ticket);
-        database.wake.notify_one();
+        let mut attempts = self.database.attempts.subscribe();
         let is_served = || {
-            let state = &mut *database.state.lock();
-            errand::look_in_pool(catalogs, &database, state);
-            state.requests.has_served(self.purpose, self.ticket)
+            let state = &mut *self.database.state.lock();
+            errand::look_in_pool(catalogs, &self.database, state);
+            state.requests.has_served(self.ticket)
         };
         let served = async { while !is_served() && attempts.changed().await.is_ok() {} };
         tokio::select! {
             () = served => {}
             () = driver::sleep(self.deadline.saturating_duration_since(Instant::now())) => {}
         }
-        let database = self.view.database.borrow();
-        let state = &mut *database.state.lock();
-        self.view.renew_if_overdue(catalogs, state);
-        self.view.adopt(state);
     }
 }
 
@@ -251,7 +241,7 @@ impl View {
         }
     }
 
-    /// The catalog as of the last [`Self::check`] or wait.
+    /// The catalog as of the last [`Self::check`].
     #[inline]
     pub fn catalog(&self) -> Ref<'_, Catalog> {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
@@ -332,23 +322,19 @@ impl View {
         if state.note_use(Instant::now()) {
             database.announce_doubt();
         }
+        if state.requests.outdated > state.requests.cleared {
+            (state.connections).note_outdated(state.freshness.verified, &catalogs.worker.dialer);
+        } else {
+            state.connections.note_shared(Instant::now());
+        }
         reader::note_name(catalogs, &database, state, &client.database);
         state.clients.login.get_or_insert(client);
         reader::ensure(catalogs, &database, state);
-        self.renew_if_overdue(catalogs, state);
         self.adopt(state);
         let now = catalogs.worker.ticker().now();
         let (before, _) = self.checked.replace((now, self.epoch()));
         if now / REPORT_TICKS != before / REPORT_TICKS {
             self.current.borrow_mut().clear();
-        }
-    }
-
-    /// Replaces the connections if a poll is late: unnoticed code may have left state on them.
-    fn renew_if_overdue(&self, catalogs: &Catalogs, state: &mut State) {
-        if state.catalog.is_read() && state.requests.note_overdue(Instant::now()) {
-            state.connections.oldest = catalogs.worker.dialer.renew_connections();
-            self.database.borrow().advance_epoch();
         }
     }
 
@@ -369,53 +355,36 @@ impl View {
         self.checked.set((self.checked.get().0, self.epoch()));
     }
 
-    /// The wait of a statement that needs `ticket`, if it has one. See [`Purpose`].
+    /// The oldest generation of connections whose logins hold for a new session. Call this after
+    /// [`Self::check`].
+    pub fn oldest_login(&self, catalogs: &Catalogs) -> u64 {
+        let database = self.database.borrow();
+        let state = &mut *database.state.lock();
+        let are_watched = state.watches_accounts();
+        (state.connections).oldest_login(are_watched, &catalogs.worker.dialer, Instant::now())
+    }
+
+    /// The wait of a statement that needs `ticket`, if that is open and the statement has a `limit`.
     #[inline]
     pub fn wait(
-        self: &Rc<Self>,
+        &self,
         ticket: u64,
-        for_replica: impl FnOnce() -> bool,
+        limit: impl FnOnce() -> Option<Duration>,
     ) -> Option<CatalogWait> {
         let requests = self.requests.get();
         let ticket = ticket.max(requests.outdated);
-        if ticket <= requests.cleared {
-            return None;
-        }
-        self.wait_for(ticket, Purpose::Poll, for_replica())
+        (ticket > requests.cleared).then(|| self.wait_for(ticket, limit()?))?
     }
 
-    /// The wait of a login, if it has one.
-    pub fn login_wait(self: &Rc<Self>) -> Option<CatalogWait> {
-        let requests = self.requests.get();
-        (requests.outdated > requests.cleared)
-            .then(|| self.wait_for(requests.outdated, Purpose::Accounts, false))?
-    }
-
-    /// `if_outdated` is the purpose of a wait for the poll that renews an old verdict.
     #[cold]
-    fn wait_for(
-        self: &Rc<Self>,
-        ticket: u64,
-        if_outdated: Purpose,
-        for_replica: bool,
-    ) -> Option<CatalogWait> {
+    fn wait_for(&self, ticket: u64, limit: Duration) -> Option<CatalogWait> {
         let database = self.database.borrow();
-        let state = database.state.lock();
-        self.adopt(&state);
-        let requests = state.requests;
-        let (purpose, ticket) = if state.awaits_first_catalog() {
-            (Purpose::FirstCatalog, ticket)
-        } else if self.key.protocol == Protocol::Mysql {
-            (Purpose::Schema, ticket)
-        } else if requests.cleared > 0 && requests.outdated > requests.attempted {
-            (if_outdated, requests.outdated)
-        } else {
-            (for_replica.then_some(Purpose::Replica)?, ticket)
-        };
+        let state = &mut *database.state.lock();
+        self.adopt(state);
+        database.need(state, ticket);
         Some(CatalogWait {
-            deadline: requests.deadline(purpose, ticket, Instant::now())?,
-            view: Rc::clone(self),
-            purpose,
+            deadline: state.requests.deadline(ticket, limit, Instant::now())?,
+            database: Arc::clone(&database),
             ticket,
         })
     }
@@ -533,23 +502,14 @@ impl View {
         }
     }
 
-    /// Judges the routines that a statement in `schema` calls.
-    pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> CodeEffects {
+    /// Judges the routines that a statement in `schema` calls. The read for `ticket` may bring a
+    /// routine that an earlier read has not found.
+    pub fn judge_calls(&self, schema: &str, facts: &StatementFacts, ticket: u64) -> CodeEffects {
         let missing = |key: &str| match self.missed.borrow().get(key) {
             None => MissingName::Unasked,
-            Some(ticket) if *ticket > self.requests.get().cleared => MissingName::Asked,
+            Some(own) if ticket.max(*own) > self.requests.get().cleared => MissingName::Asked,
             Some(_) => MissingName::Absent,
         };
         (self.catalog()).judge_calls(self.key.protocol, schema, facts, missing)
-    }
-
-    /// Whether the catalog proves that none of the names that a statement calls is a stored
-    /// routine.
-    pub fn lacks_all(&self, schema: &str, facts: &StatementFacts) -> bool {
-        let catalog = self.catalog();
-        let lacks = |name: &str| {
-            !name.is_empty() && catalog.lacks(&routine_key(self.key.protocol, schema, name))
-        };
-        catalog.is_read() && facts.calls.iter().all(|name| lacks(name))
     }
 }

@@ -136,6 +136,13 @@ impl Request {
         self.verdict.pin().is_some() || !self.verdict.code().suspects.is_empty()
     }
 
+    /// Whether the request may run stored code on which there is no verdict yet.
+    #[inline]
+    pub(crate) fn may_run_unjudged_code(&self) -> bool {
+        self.verdict.may_pin()
+            && (self.facts.names_table || self.facts.writes || self.traits.is_opaque())
+    }
+
     /// Whether warnings or an error keep the connection for the session's next statement.
     pub(crate) fn handles_warnings(&self) -> bool {
         let hostgroups = &self.config.mysql.hostgroups;
@@ -157,8 +164,9 @@ impl Request {
             || self.verdict.code().suspects.has_dynamic_sql()
             || self.verdict.code().earlier.row_count
             || self.verdict.may_pin() && !self.facts.needs_row_count;
-        // The routine may be after the count of the session's last write.
-        let keeps_count = has_own_count && (self.traits.is_opaque() || self.needs_row_count());
+        // The code may be after the count of the session's last write.
+        let keeps_count = has_own_count
+            && (self.traits.is_opaque() || self.needs_row_count() || self.may_run_unjudged_code());
         let runs_unjudged_text = self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
             || self.has_lost(Effects::AMBIGUOUS);

@@ -192,11 +192,7 @@ impl MysqlSession {
             Ok(Ok(())) if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() => {
                 return self.fail(request, NodeError::TriggersUnchecked);
             }
-            Ok(Ok(())) => {
-                if let Wait::Catalog(wait) = &wait {
-                    self.judge().check_after_wait(&mut request, &wait.view);
-                }
-            }
+            Ok(Ok(())) => {}
             Ok(Err(refusal)) => return self.refuse_limited(request, &refusal),
             // The later steps detect whether the server is still usable.
             Err(Interruption::Signal(Signal::ServerGone | Signal::Stalled)) => {

@@ -14,13 +14,14 @@ use quorumsql_servers::pins::{
     DYNAMIC_SQL, Pin, PinSet, PinTickets, PinnedSession, ROUTINE, STORED_CODE,
 };
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{CatalogWait, View};
-use quorumsql_wire::sql::StatementFacts;
+use quorumsql_servers::sharing::{CatalogWait, MAX_WAIT, REPLICA_WAIT, View};
+use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::account::SessionDialect;
 use super::reader::Route;
 use super::session_core::SessionCore;
 use super::wait::Wait;
+use super::writer_proof::bars_writes;
 
 /// How long a statement such as BEGIN waits for the verdict on its session's last write. Its refusal
 /// would end the session.
@@ -87,21 +88,24 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         }
     }
 
-    /// The wait of a login for a recent look at the server's accounts, or for the node's first catalog.
-    pub(crate) fn login_wait(&self, view: &Rc<View>) -> Option<CatalogWait> {
-        self.refresh(view);
-        view.login_wait()
-    }
-
-    /// The wait of a request on this `route` that needs `ticket`, if it has one.
+    /// The wait of a request of this `class` and `route` that needs `ticket`, if it has one.
     #[inline]
     pub(crate) fn catalog_wait(
-        view: &Rc<View>,
+        &self,
+        view: &View,
         ticket: u64,
         side: &ProtocolConfig,
-        route: &Route,
+        (class, route): (StatementClass, &Route),
     ) -> Option<CatalogWait> {
-        view.wait(ticket, || route.writer(side) != route.hostgroup())
+        view.wait(ticket, || {
+            let writer = route.writer(side);
+            let is_read = matches!(class, StatementClass::Read | StatementClass::LockingRead);
+            if is_read && bars_writes(&self.ctx, D::PROTOCOL, writer) {
+                Some(MAX_WAIT)
+            } else {
+                (writer != route.hostgroup()).then_some(REPLICA_WAIT)
+            }
+        })
     }
 
     /// The ticket of the read that the verdict on a request with these `texts` needs.

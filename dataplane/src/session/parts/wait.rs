@@ -30,7 +30,7 @@ pub(crate) enum Wait {
     Resume,
     /// MySQL: the turn of a new transaction in the first phase of a drain.
     Turn,
-    /// The catalog of stored code.
+    /// The verdict on stored code that shows a read to be no write.
     Catalog(CatalogWait),
     /// The verdict on the session's last write, whose connection is gone, for at most this time.
     Verdict(Duration),

@@ -129,6 +129,11 @@ fn unproven_writer(
     (!proof.holds(Duration::ZERO)).then_some(proof.writer)
 }
 
+/// Whether a write to the `writer` hostgroup would be refused, or wait for a proof.
+pub(super) fn bars_writes(ctx: &WorkerContext, protocol: Protocol, writer: HostgroupId) -> bool {
+    unproven_writer(ctx, protocol, writer).is_some() || ctx.fenced(protocol, writer, true).is_some()
+}
+
 /// Waits for the proof of the domain of `hostgroup`, and returns whether it came within `limit`.
 pub(super) async fn await_proof(
     ctx: &WorkerContext,

@@ -183,7 +183,7 @@ pub(super) async fn connect(
     login: &ServerLogin,
 ) -> Result<Backend, ConnectError> {
     let client = Capabilities(key.parts().capabilities);
-    let accounts = worker.dialer.mysql_accounts.load(Ordering::Relaxed);
+    let accounts = worker.dialer.generation();
     let LoggedIn {
         mut link,
         thread_id,
@@ -231,7 +231,7 @@ pub(super) async fn connect(
             tenure: Default::default(),
             is_dedicated: login.born == crate::pool::DEDICATED,
             accounts,
-            born: worker.dialer.new_defaults.load(Ordering::Relaxed),
+            born: worker.dialer.generation(),
             prepared: PreparedStatements::new(product),
         },
     };

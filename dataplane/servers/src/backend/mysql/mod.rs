@@ -83,12 +83,12 @@ pub struct ServerLogin {
     pub password_ref: Option<PasswordRef>,
     /// The collation id from the client's handshake.
     pub charset: u8,
-    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
+    /// The session takes no connection that was opened before this `Dialer::generation`.
     pub born: u64,
-    /// The session takes no connection that logged in before this value of `Dialer::mysql_accounts`.
+    /// The session takes no connection that logged in before this generation.
     pub accounts: u64,
-    /// `accounts` is from the client's login, at which the node may not have polled for a while.
-    pub awaits_poll: bool,
+    /// No statement has raised `accounts` to what the session's catalog demands yet.
+    pub is_new: bool,
     /// The server that a private session has asked for.
     pub server: Option<Arc<NamedServer>>,
 }
@@ -103,7 +103,7 @@ impl ServerLogin {
             charset,
             born: 0,
             accounts: 0,
-            awaits_poll: false,
+            is_new: false,
             server: None,
         }
     }
@@ -186,9 +186,9 @@ pub struct BackendState {
     pub is_dedicated: bool,
     /// The session that the connection's id stands for.
     pub tenure: Tenure,
-    /// The value of `Dialer::mysql_accounts` before the login.
+    /// The `Dialer::generation` before the login.
     accounts: u64,
-    /// The value of `Dialer::new_defaults` when the connection was opened, or reset between clients.
+    /// The generation when the connection was opened, or reset between clients.
     pub born: u64,
     /// The statements prepared on the connection.
     pub prepared: PreparedStatements,

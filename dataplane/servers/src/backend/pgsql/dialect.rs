@@ -38,7 +38,7 @@ pub struct Login {
     /// The account's password or, if only a hash is known, the secret obtained from the client's
     /// login.
     pub password: Password,
-    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
+    /// The session takes no connection that was opened before this `Dialer::generation`.
     pub born: u64,
     /// The server that a private session has asked for.
     pub server: Option<Arc<NamedServer>>,

@@ -1,7 +1,6 @@
 //! Logging in to a PostgreSQL server: TLS, the start-up packet and authentication.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use quorumsql_config::tls::{ServerTls, TlsError};
 use quorumsql_config::{Password, Protocol, Server, ServerAddress};
@@ -281,7 +280,7 @@ pub(crate) async fn connect(
     server: &Server,
     credentials: Credentials<'_>,
 ) -> Result<PgBackend, ConnectError> {
-    let born = worker.dialer.new_defaults.load(Ordering::Relaxed);
+    let born = worker.dialer.generation();
     let setup = server.attributes.setup.clone();
     // The server uses the last value of a repeated name, so the client's parameters win.
     let of_client = credentials

@@ -2,7 +2,6 @@
 //! pool neither swaps nor takes back such a connection, so a session that forgets one closes it.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_observe::stats::CloseReason;
@@ -68,14 +67,14 @@ impl<D: Dialect> PooledConnection<D> {
     /// Resets the connection and gives it to other sessions. Closes it if the reset fails.
     pub async fn recycle(mut self) {
         let worker = Rc::clone(&self.pool.worker);
-        let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
+        let newest = worker.dialer.generation();
         worker.stats(D::PROTOCOL).resets.add(1);
         let reset = Box::pin(D::reset(&mut self));
         if !matches!(worker.ticker().guard(CLEAN_LIMIT, reset).await, Ok(true)) {
             return self.close(CloseReason::SessionState);
         }
         if let Some(born) = D::born_if_resettable(&mut self) {
-            *born = defaults;
+            *born = newest;
         }
         self.set_withheld(false);
         self.release_to_others();

@@ -8,7 +8,6 @@ pub(super) mod upkeep;
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::intern::HashedMap;
@@ -265,10 +264,10 @@ impl<D: Dialect> Pool<D> {
     /// Resets the idle connections that are too old for their sessions, if the server refuses the
     /// logins that would replace them.
     fn reset_for_refused(self: &Rc<Self>) {
-        let defaults = self.worker.dialer.new_defaults.load(Ordering::Relaxed);
+        let newest = self.worker.dialer.generation();
         let outdated = self.take_all_idle(|idle| {
             idle.refused_queue().is_some()
-                && D::born_if_resettable(&mut idle.backend).is_some_and(|born| *born < defaults)
+                && D::born_if_resettable(&mut idle.backend).is_some_and(|born| *born < newest)
         });
         for idle in outdated {
             self.on_loan(idle).reset_or_close();

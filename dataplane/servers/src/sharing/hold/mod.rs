@@ -9,7 +9,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,9 @@ use super::errand::Errand;
 use super::record::{Finding, Record};
 use super::{Catalogs, View, reader};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
+
+/// The logins that cost a server about as much as a read of its catalog.
+const LOGINS_PER_READ: u32 = 10;
 
 /// A session's connections that wait for a verdict. An empty hold costs one branch.
 pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
@@ -104,9 +107,18 @@ impl<D: Dialect> Aside<PooledConnection<D>> {
         if has_errand && D::PROTOCOL == Protocol::Pgsql && self.can_run_errands(record) {
             return state.errand.take().map(Need::Errand);
         }
+        // A client that has left is worth no read, unless many have.
+        if !has_session && !has_errand && state.is_put_off(Instant::now()) {
+            state.forgone += 1;
+            if state.forgone >= LOGINS_PER_READ {
+                record.database.need(&mut state, record.ticket);
+            }
+            let is_cleaned = D::is_reset_as_new(connection);
+            return Some(if is_cleaned { Need::Reset } else { Need::Close });
+        }
         // Taking the connection can end its session, so a newcomer first waits for the verdict.
-        if connection.is_wanted() {
-            state.requests.need(record.ticket);
+        if has_session && connection.must_be_given_up() {
+            record.database.need(&mut state, record.ticket);
         }
         let is_verdict_due = !has_errand && self.may_pin && !state.requests.is_late(Instant::now());
         drop(state);
@@ -150,6 +162,17 @@ impl<D: Dialect> Default for Hold<D> {
     }
 }
 
+impl<D: Dialect> Drop for Hold<D> {
+    /// Tells the task that its connections have no session any more.
+    fn drop(&mut self) {
+        if let Some(held) = &self.0
+            && let Some(task) = &held.borrow().task
+        {
+            task.notify_one();
+        }
+    }
+}
+
 impl<D: Dialect> Hold<D> {
     /// Whether the session may have a connection that waits for a verdict.
     #[inline]
@@ -179,10 +202,39 @@ impl<D: Dialect> Hold<D> {
         statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
         has_ddl: bool,
     ) {
+        if let Some(mut record) = self.withhold(catalogs, view, connection) {
+            let statements = statements.into_iter().map(|statement| (statement, false));
+            record.extend(catalogs, view, schema, statements, has_ddl);
+        }
+    }
+
+    /// MySQL: like [`Self::record`], for a `call` of a routine that the server has not found. It pins
+    /// nobody if the verdict lacks the routine too.
+    #[cold]
+    pub fn record_refused(
+        &mut self,
+        catalogs: &Rc<Catalogs>,
+        view: &View,
+        connection: &mut PooledConnection<D>,
+        schema: &str,
+        call: &Rc<KnownStatement>,
+    ) {
+        if let Some(mut record) = self.withhold(catalogs, view, connection) {
+            record.extend(catalogs, view, schema, [(call, true)], false);
+        }
+    }
+
+    /// Keeps `connection` from other clients, and returns its record.
+    fn withhold(
+        &mut self,
+        catalogs: &Rc<Catalogs>,
+        view: &View,
+        connection: &mut PooledConnection<D>,
+    ) -> Option<RefMut<'_, Record>> {
         connection.set_withheld(true);
         // In session mode the connection stays with its client anyway, and is closed afterwards.
         if connection.is_reserved() {
-            return;
+            return None;
         }
         let held = self.0.get_or_insert_with(|| {
             Rc::new(RefCell::new(Held {
@@ -192,8 +244,9 @@ impl<D: Dialect> Hold<D> {
                 wake: None,
             }))
         });
-        let records = &mut held.borrow_mut().records;
-        (records.in_use(view)).extend(catalogs, view, schema, statements, has_ddl);
+        Some(RefMut::map(held.borrow_mut(), |held| {
+            held.records.in_use(view)
+        }))
     }
 
     /// The ticket for the session's earlier statements on a writer, which its next must follow.
@@ -218,7 +271,7 @@ impl<D: Dialect> Hold<D> {
         while began.elapsed() < limit
             && let Some(attempt) = self.with(|held| {
                 let record = held.records.awaited()?;
-                record.database.state.lock().requests.need(record.ticket);
+                (record.database).need(&mut record.database.state.lock(), record.ticket);
                 Some(next_attempt(&held.catalogs, record))
             })
         {
@@ -318,7 +371,7 @@ impl<D: Dialect> Hold<D> {
 
     /// Forgets what the session has run, because it has discarded its state.
     pub fn discard(&mut self) {
-        self.0 = None;
+        *self = Self::default();
     }
 }
 

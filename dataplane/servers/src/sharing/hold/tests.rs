@@ -76,7 +76,7 @@ impl Session {
         let database = Arc::clone(&self.view.database.borrow());
         let record = self.records.in_use(&self.view);
         record.ticket = database.state.lock().requests.issue(Instant::now());
-        record.add("shop", &KnownStatement::new(facts));
+        record.add("shop", &KnownStatement::new(facts), false);
     }
 
     /// Runs `sql` on a new connection, and sets that aside.

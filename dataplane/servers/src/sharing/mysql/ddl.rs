@@ -98,7 +98,8 @@ fn schemas_among<'f>(
 }
 
 /// Whether a statement is DDL that runs no stored code, and so needs no verdict.
-pub(in crate::sharing) fn only_defines(facts: &StatementFacts) -> bool {
+#[must_use]
+pub fn only_defines(facts: &StatementFacts) -> bool {
     let is_single = facts.statements == 1 && !facts.is_cut;
     if facts.class != StatementClass::Ddl || !is_single || !facts.calls.is_empty() {
         return false;

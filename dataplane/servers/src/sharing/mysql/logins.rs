@@ -116,7 +116,7 @@ impl LoginWatch {
     }
 
     /// Reads the accounts if that is due: all of them if the catalog `is_for_everybody`, else that of
-    /// its user. Returns the value for [`Connections::accounts`](crate::sharing::state::Connections).
+    /// its user. Returns the value for [`Connections::accounts`](crate::sharing::connections::Connections).
     pub(super) async fn check(
         &mut self,
         accounts: &mut Accounts<'_>,

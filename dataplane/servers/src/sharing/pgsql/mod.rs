@@ -9,10 +9,9 @@ mod objects;
 
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
-use super::accounts::{AccountKind, Accounts, Failure, Owner};
+use super::accounts::{AccountKind, Accounts, Failure};
 use super::progress::{Progress, list};
 use super::reader::ReadResult;
-use super::verdicts::publish_accounts;
 
 /// The catalog tables that the queries read.
 const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_policy, pg_attrdef, \
@@ -26,15 +25,14 @@ pub(super) const SNAPSHOT: &str = "SELECT concat_ws(' ', txid_current_snapshot()
 
 /// Hashes the roles and defaults that decide who may log in, and with which settings. A connection
 /// belongs to its role's OID, so a role that was dropped and created again counts as another.
-const ACCOUNTS: &str = "SELECT hashtext(concat(\
+const ACCOUNTS: &str = "SELECT concat(hashtext(concat(\
     (SELECT string_agg(concat(oid, rolname, rolcanlogin, rolvaliduntil < now(), rolsuper), ',' ORDER BY oid) FROM pg_roles), \
     (SELECT string_agg(concat(setdatabase, ' ', setrole, setconfig), ',' ORDER BY setdatabase, setrole) FROM pg_db_role_setting), \
+    extract(epoch FROM pg_conf_load_time()))), '/', hashtext(concat(\
     (SELECT concat(datallowconn, datacl) FROM pg_database WHERE datname = current_database()), \
-    (SELECT sum(xmin::text::bigint) FROM pg_event_trigger), extract(epoch FROM pg_conf_load_time())))";
+    (SELECT sum(xmin::text::bigint) FROM pg_event_trigger))))";
 
 const DEPENDENTS: &str = include_str!("dependents.sql");
-/// Has a row if the database has so many schemas that nobody should wait for its first read.
-const IS_LARGE: &str = "SELECT 1 FROM pg_namespace WHERE nspname !~ '^pg_' OFFSET 20 LIMIT 1";
 
 /// A poll in one row: a [`SNAPSHOT`], the hash of the accounts, and the columns for [`Progress::note`].
 /// The timeout bounds the time for which a locked catalog takes a client's connection.
@@ -85,15 +83,8 @@ async fn read_as(
     progress: &mut Progress,
     answer: &mut ReadResult,
 ) -> Result<(), Failure> {
-    if let Owner::Reader(reader) = accounts.owner {
-        if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
-            publish_accounts(reader, rows.concat().concat());
-        }
-        let is_awaited = reader.state().awaits_first_catalog();
-        if is_awaited && let Some(rows) = accounts.query_optional(who, IS_LARGE).await? {
-            reader.state().requests.is_first = rows.is_empty();
-            reader.database.attempts.send_replace(());
-        }
+    if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
+        answer.accounts = Some(rows.concat().concat());
     }
     loop {
         let polled = accounts.query(who, &progress.poll()).await?.concat();

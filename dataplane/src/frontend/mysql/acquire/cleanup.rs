@@ -5,7 +5,7 @@ use quorumsql_servers::backend::STOP_LIMIT;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::mysql::{InsertId, SelectCount};
-use quorumsql_servers::pool::{Dialect as _, PooledConnection};
+use quorumsql_servers::pool::{Dialect as _, PooledConnection, Residue};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 
@@ -100,7 +100,13 @@ impl Cleanup<'_> {
         const COUNT: &str = "SELECT FOUND_ROWS() LIMIT 1";
         let asks_count = std::mem::take(&mut self.state.affinity.count) == SelectCount::Unreported;
         // A connection that is reserved for its session is reset only after that session.
-        let needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
+        let mut needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
+        // A late verdict may yet show state that the session must keep, so the reset waits for
+        // another client.
+        if needs_reset && self.core.hold.is_active() {
+            server.state.residue = Residue::of(&self.core.owner);
+            needs_reset = false;
+        }
         let last = if needs_reset {
             OF_SESSION
         } else {

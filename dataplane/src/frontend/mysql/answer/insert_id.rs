@@ -79,6 +79,8 @@ pub(crate) fn to_restore(state: &SessionState, server: &Backend, request: &Reque
         || sent.effects.contains(Effects::EXECUTE_TEXT)
         || sent.is_opaque()
         || sent.hides_insert_id()
+        || request.verdict.code().may_read_numbers()
+        || request.may_run_unjudged_code() && !request.facts.needs_row_count
         || state.insert_id.is_read_with_counts && sent.class == StatementClass::Write;
     let is_lost = id != 0 && request.command.runs() && !server.state.has_insert_id && needs_it;
     // Setting the id replaces the row count and the warnings. A request that asks for those

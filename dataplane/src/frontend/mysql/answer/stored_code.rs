@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
@@ -10,7 +11,7 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::{MissingPrivilege, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::{PooledConnection, Residue};
-use quorumsql_servers::sharing::{CodeEffects, View};
+use quorumsql_servers::sharing::{CodeEffects, View, only_defines};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
@@ -44,15 +45,27 @@ impl Suspicion {
         answer: &ServerResponse,
     ) {
         let code = request.verdict.code();
-        if let Some(pin) = request.verdict.pin() {
-            // These errors occur before the statement starts.
+        // These errors occur before the statement starts.
+        let is_refused = || {
             let kind = answer.error.as_ref().map(|error| error.kind());
-            let is_refused = kind.is_some_and(|kind| {
+            let is_refusal = |kind: ServerErrorKind| {
                 kind == ServerErrorKind::SyntaxError || kind.is_function_hidden()
-            });
-            let is_uncalled = pin == Pin::Routine && is_refused && request.facts.statements == 1;
+            };
+            kind.is_some_and(is_refusal) && request.facts.statements == 1
+        };
+        let mut pin = request.verdict.pin();
+        // A routine that DDL has changed during a read looks unreadable until the next verdict.
+        let is_judged_again = request.verdict.basis().is_provisional() && !request.facts.has_ddl;
+        if code.is_unreadable() && (is_judged_again || only_defines(&request.facts)) {
+            server.state.residue = Residue::of(&core.owner);
+            pin = None;
+        }
+        if let Some(pin) = pin {
+            let is_uncalled = pin == Pin::Routine && is_refused();
             let schema = state.texts().schema_of(request);
-            let is_missing = |view: Rc<View>| view.lacks_all(schema, &request.facts);
+            let is_missing = |view: Rc<View>| {
+                (view.catalog()).lacks_all(Protocol::Mysql, schema, &request.facts)
+            };
             if is_uncalled && request.view(core).is_some_and(is_missing) {
                 server.state.leave(Leftovers::OfSession);
             } else {
@@ -61,9 +74,13 @@ impl Suspicion {
         }
 
         if let Some(view) = core.lookup.outdated_view(request.verdict.basis()) {
-            let text = request.verdict.pin().is_none().then_some(&request.facts);
-            let schema = state.texts().schema_of(request);
-            (core.hold).record(&core.ctx.catalogs, &view, server, schema, text, false);
+            let (catalogs, schema) = (&core.ctx.catalogs, state.texts().schema_of(request));
+            if pin.is_none() && request.traits.is_opaque() && is_refused() {
+                (core.hold).record_refused(catalogs, &view, server, schema, &request.facts);
+            } else {
+                let text = pin.is_none().then_some(&request.facts);
+                (core.hold).record(catalogs, &view, server, schema, text, false);
+            }
         }
         (core.hold).wake_for_check(|| entry.signaller(Signal::Review));
         // A late verdict may show dynamic SQL, and the text is gone by then.
@@ -193,7 +210,13 @@ pub(crate) fn is_pinned_by_report(
     // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
     // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
     let effects = request.traits.effects;
+    // The verdict will name the state of stored code. Any other state ends with the reset.
+    let is_unjudged = request.verdict.basis().is_provisional() && request.may_run_unjudged_code();
+    if is_unjudged {
+        server.state.residue = Residue::of(&core.owner);
+    }
     let is_explained = request.verdict.code().causes_report
+        || is_unjudged
         || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
     // The session follows its variables and its PREPAREs itself. A call needs the proof above.
     let is_followed = effects.intersects(HOLDING) && !(has_call && request.traits.is_opaque());

@@ -221,12 +221,13 @@ impl MysqlCore {
         outcome.err()
     }
 
-    /// Rules out the connections from before the last known change of an account or a global default.
+    /// Rules out the connections from before the last known change of an account or a global default,
+    /// and those from before the generation `oldest`.
     #[cold]
-    pub(crate) fn follow_accounts(&mut self) {
+    pub(crate) fn follow_accounts(&mut self, oldest: u64) {
         let login = &mut self.account.login;
-        login.accounts = self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed);
-        login.awaits_poll = false;
+        login.accounts = oldest.max(self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed));
+        login.is_new = false;
     }
 }
 
@@ -251,8 +252,8 @@ pub(crate) fn apply_user_options(
     entry: &SessionEntry,
     user: &User,
 ) {
-    core.follow_accounts();
-    core.account.login.awaits_poll = true;
+    core.follow_accounts(0);
+    core.account.login.is_new = true;
     // The node's own clients count on autocommit, whatever the server's default is.
     if entry.is_private.get() {
         state.first_autocommit.settle();

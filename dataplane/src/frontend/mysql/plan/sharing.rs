@@ -28,6 +28,8 @@ pub(crate) struct Parked {
 pub(crate) struct Verdict {
     /// The judge step is done, and need not be repeated after a wait.
     is_done: bool,
+    /// The request has waited for the catalog, and does not wait again.
+    has_waited: bool,
     basis: Basis,
     may_pin: bool,
     pin: Option<Pin>,
@@ -79,7 +81,7 @@ pub(crate) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Checks a request against the catalog of stored code. Breaks if the request must first wait
+    /// Checks a request against the catalog of stored code. Breaks if a read must first wait
     /// for the catalog.
     #[inline]
     pub(crate) fn check(&mut self, request: &mut Request) -> ControlFlow<CatalogWait> {
@@ -95,12 +97,18 @@ impl Judge<'_> {
             match request.view(self.core) {
                 Some(view) => {
                     self.core.refresh(&view);
-                    let ticket = self.ticket_for(request, &view);
-                    let (side, route) = (&request.config.mysql, &request.route);
-                    if let Some(wait) = MysqlCore::catalog_wait(&view, ticket, side, route) {
+                    let schema = self.state.texts().schema_of(request);
+                    let ticket = self.core.ticket_for(&view, schema, [&**request.facts]);
+                    let needs_verdict = self.needs_verdict(request, &view);
+                    let (side, sent) = (&request.config.mysql, (traits.class, &request.route));
+                    if needs_verdict
+                        && !request.verdict.has_waited
+                        && let Some(wait) = self.core.catalog_wait(&view, ticket, side, sent)
+                    {
+                        request.verdict.has_waited = true;
                         return Break(wait);
                     }
-                    self.judge_by(request, &view, ticket);
+                    self.judge_by(request, &view, ticket, needs_verdict);
                 }
                 None => request.verdict.pin = self.core.pin_of_user(),
             }
@@ -109,37 +117,39 @@ impl Judge<'_> {
         Continue(())
     }
 
-    /// Judges a request that has waited for `view`.
-    pub(crate) fn check_after_wait(&mut self, request: &mut Request, view: &View) {
-        let ticket = self.ticket_for(request, view);
-        self.judge_by(request, view, ticket);
-        self.place(request);
+    /// Whether a newer catalog can matter. A lone read without a table or a call runs no stored code,
+    /// but may read the state that an earlier statement's code has left.
+    #[inline]
+    fn needs_verdict(&self, request: &Request, view: &View) -> bool {
+        let hold = &self.core.hold;
+        request.facts.names_table
+            || request.traits.class != StatementClass::Read
+            || request.traits.is_opaque()
+            || !request.traits.is_single_plain()
+            || opens_transaction(self.state, request)
+            || hold.ticket(view) > 0
+            || hold.has_suspects_in(|_| true)
     }
 
     #[inline]
-    fn ticket_for(&self, request: &Request, view: &View) -> u64 {
-        self.core.ticket_for(
-            view,
-            self.state.texts().schema_of(request),
-            [&**request.facts],
-        )
-    }
-
-    #[inline]
-    fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
+    fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64, needs_verdict: bool) {
         self.judge_read(request, view);
-        request.verdict.basis = view.basis(ticket);
-        request.verdict.may_pin = self.core.awaits_verdict(view, ticket);
+        request.verdict.basis = match view.basis(ticket) {
+            basis if basis.is_provisional() && !needs_verdict => Basis::default(),
+            basis => basis,
+        };
+        request.verdict.may_pin = needs_verdict && self.core.awaits_verdict(view, ticket);
         if request.verdict.may_pin {
             request.cache.leave();
         }
         self.core.follow_defaults(view);
-        if self.core.account.login.awaits_poll {
-            self.core.follow_accounts();
+        if self.core.account.login.is_new {
+            let oldest = view.oldest_login(&self.core.ctx.catalogs);
+            self.core.follow_accounts(oldest);
         }
         let schema = self.state.texts().schema_of(request);
         let calls = if request.traits.is_opaque() {
-            view.judge_calls(schema, &request.facts)
+            view.judge_calls(schema, &request.facts, ticket)
         } else {
             CodeEffects::default()
         };

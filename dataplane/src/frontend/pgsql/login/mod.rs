@@ -272,15 +272,16 @@ async fn dialogue(
         link.send_bytes(&out).await?;
         return Ok(Some((core, identity)));
     }
+    core.account.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     // The catalog's reader also notices changes to the account.
     if let Some(view) = core.view(&ctx.config().pgsql, hostgroup)
         && !core.is_paused()
         && ctx.rows.cutovers(Protocol::Pgsql).hold(hostgroup).is_none()
-        && let Some(wait) = core.login_wait(&view)
     {
-        wait.finish(&ctx.catalogs).await;
+        core.refresh(&view);
+        let login = &mut core.account.login;
+        login.born = login.born.max(view.oldest_login(&ctx.catalogs));
     }
-    core.account.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
     let is_guessed = welcome(link, session, &core, &identity, hostgroup, &mut out).await?;
     identity.told = Told::of_welcome(&out, &identity.start, is_guessed);

@@ -115,8 +115,7 @@ impl Judge<'_> {
         match self.core.view(&config.pgsql, request.route.hostgroup()) {
             Some(view) => {
                 let mut may_wait = false;
-                let needs_check =
-                    request.verdict.stage == Stage::New && !is_in_batch(self.server.as_deref());
+                let needs_check = !is_in_batch(self.server.as_deref());
                 if needs_check
                     && !view.is_checked(&self.core.ctx.catalogs)
                     && self.server.is_none()
@@ -128,14 +127,14 @@ impl Judge<'_> {
                     }
                 } else if needs_check {
                     self.core.refresh(&view);
-                    may_wait = true;
+                    may_wait = request.verdict.stage == Stage::New;
                 }
                 let texts = (request.verdict.texts().chain(&request.texts))
                     .filter(|_| !is_declared_stateless);
                 let ticket = self.core.ticket_for(&view, "", texts.map(|text| &***text));
+                let sent = (request.class, &request.route);
                 if may_wait
-                    && let Some(wait) =
-                        PgsqlCore::catalog_wait(&view, ticket, &config.pgsql, &request.route)
+                    && let Some(wait) = self.core.catalog_wait(&view, ticket, &config.pgsql, sent)
                 {
                     request.verdict.stage = Stage::HasWaited;
                     return Break(Wait::Catalog(wait));
@@ -340,5 +339,5 @@ pub(crate) fn judge_calls(
         code.writes = true;
         return code;
     }
-    view.judge_calls("", facts)
+    view.judge_calls("", facts, 0)
 }
