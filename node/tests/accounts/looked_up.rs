@@ -6,7 +6,7 @@ use futures::future::join_all;
 use quorumsql_harness::client::Form;
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
-use crate::lab::{HOME, Lab};
+use crate::lab::{HOME, Lab, await_hit};
 use crate::{NODES, create, denied, raw, seen};
 
 const CAROL: (&str, &str) = ("carol", "hers");
@@ -198,7 +198,7 @@ async fn inherits_nothing_with_a_name(lab: &Lab) {
     lab.rules(&["match_digest = 'FROM notes', cache_ttl = 600000, apply = 1"])
         .await;
     let mut first = lab.login(1, ("gil", "first"), "demo").await.unwrap();
-    assert_eq!(first.values(Form::Text, notes).await, "1");
+    await_hit(lab, 1, &mut first, notes).await;
     lab.root("UPDATE notes SET n = 2");
     assert_eq!(first.values(Form::Text, notes).await, "1", "it is cached");
     let of_first = first.values(Form::Text, connection).await;

@@ -2,7 +2,7 @@
 
 use quorumsql_harness::client::{Client, Form};
 
-use crate::lab::{HOME, Lab, OTHER};
+use crate::lab::{HOME, Lab, OTHER, await_hit};
 use crate::{NODES, create, denied, seen};
 
 #[has_steps]
@@ -60,7 +60,7 @@ async fn users(lab: &Lab) {
     lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"])
         .await;
     let price = "SELECT n FROM price";
-    assert_eq!(value(&mut ann, price).await, "1");
+    await_hit(lab, 1, &mut ann, price).await;
     lab.root("UPDATE price SET n = 2");
     assert_eq!(value(&mut ann, price).await, "1", "it is cached");
     assert_eq!(value(&mut bob, price).await, "2");
@@ -204,6 +204,7 @@ async fn databases(lab: &Lab) {
         .await;
     lab.root("GRANT SELECT ON price TO demo");
     let mut before = lab.login(3, demo, "sales").await.unwrap();
+    await_hit(lab, 3, &mut before, "SELECT n FROM price").await;
     assert_eq!(value(&mut before, "SELECT n FROM price").await, "2");
     lab.load(
         "USERS",

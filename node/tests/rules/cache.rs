@@ -5,7 +5,8 @@ use quorumsql_harness::servers::Server;
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use tokio::task::JoinHandle;
 
-use crate::lab::Lab;
+use crate::lab::{Lab, await_hit};
+use crate::verdicts::await_verdict;
 
 /// A hostgroup with room for one connection.
 const SINGLE: u32 = 51;
@@ -22,6 +23,10 @@ pub(crate) async fn check(lab: &Lab) {
         direct.query(sql).await.unwrap();
     }
     assert_eq!(lab.rules(&[RULE]).await, "");
+    for node in 1..=3 {
+        await_hit(lab, node, &mut lab.client(node).await, READ).await;
+    }
+    lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
     step!(results_last_until_a_flush_or_an_own_write(lab).await);
     step!(what_is_not_a_plain_read_is_not_cached(lab).await);
     step!(equal_statements_run_once(lab).await);
@@ -281,6 +286,7 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
             &format!("destination_hostgroup = {SINGLE}"),
         ])
         .await;
+        await_verdict(lab, 1, SINGLE).await;
         lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
         let mut first = lab.client(1).await;
         let mut second = lab.client(1).await;

@@ -27,6 +27,7 @@ mod replicas;
 mod rewrite;
 mod switches;
 mod traffic;
+mod verdicts;
 
 use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};

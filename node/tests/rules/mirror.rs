@@ -4,7 +4,7 @@ use quorumsql_harness::client::{Client, FORMS, Form};
 use quorumsql_harness::servers::{MariaDb, Server};
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
-use crate::lab::{HOME, Lab, OTHER};
+use crate::lab::{HOME, Lab, OTHER, await_hit};
 use crate::relay::SlowRelay;
 
 /// A hostgroup without servers.
@@ -26,6 +26,7 @@ pub(crate) async fn check(lab: &Lab) {
     ] {
         client.query(sql).await.unwrap();
     }
+    await_new_code(lab).await;
     stage!(statements_are_copied_with_their_values(lab).await);
     step!(what_needs_its_session_or_would_write_twice_is_skipped(lab).await);
     step!(a_write_is_copied_only_to_a_server_with_data_of_its_own(lab).await);
@@ -36,6 +37,12 @@ pub(crate) async fn check(lab: &Lab) {
     lab.set("mirror_compare", "false").await;
     step!(copies_that_hang_are_dropped_and_harm_nobody(lab).await);
     lab.rules(&[]).await;
+}
+
+/// A read that has no verdict counts as a write, and so is not copied. The cache shows the verdict.
+async fn await_new_code(lab: &Lab) {
+    let read = "/* cache_ttl=60000 */ SELECT a FROM before_t";
+    await_hit(lab, 1, &mut lab.client(1).await, read).await;
 }
 
 async fn counter(lab: &Lab, name: &str) -> u64 {
@@ -203,6 +210,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
          AS $$SELECT set_config('timezone', 'Asia/Tokyo', true)$$",
     );
     lab.client(1).await.query(routines).await.unwrap();
+    await_new_code(lab).await;
     let read = lab.pick(
         "SELECT FROM_UNIXTIME(86400) AS tenant",
         "SELECT current_setting('app.tenant', true) AS tenant, to_timestamp(0)::text",
@@ -246,6 +254,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
     }
     let drop = lab.pick("DROP PROCEDURE enter", "DROP FUNCTION enter, visit");
     lab.client(1).await.query(drop).await.unwrap();
+    await_new_code(lab).await;
 }
 
 async fn answers_are_compared(lab: &Lab) {

@@ -22,6 +22,8 @@ mod routes;
 mod searches;
 mod tenants;
 mod transactions;
+#[path = "../rules/verdicts.rs"]
+mod verdicts;
 mod waits;
 
 use lab::{Cluster, NODES};

@@ -3,9 +3,11 @@
 use quorumsql_harness::client::{FORMS, Form};
 
 use crate::lab::{Lab, READER, Role, SPLIT, VECTOR, WRITER};
+use crate::verdicts::await_verdict;
 
 #[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
+    await_verdict(lab, 1, WRITER).await;
     step!(classes_are_counted_without_configuration(lab).await);
     // Later steps need its route, and the catalog that the node reads from the destination.
     stage!(a_class_goes_to_its_replica(lab).await);
@@ -82,6 +84,8 @@ async fn a_class_goes_to_its_replica(lab: &Lab<'_>) {
     let [primary, replica] = [Role::Primary, Role::Replica].map(|role| lab.port(role).to_string());
     let sql = whereabouts(lab);
     let mut client = lab.client(1).await;
+    // Reads run on the primary until the catalog of the route's hostgroup is read.
+    client.await_values(&sql, &replica).await;
     for form in FORMS {
         assert_eq!(client.values(form, &sql).await, replica, "{form:?}");
         assert_eq!(client.values(form, lab.nearest()).await, "1,2,3");
@@ -150,10 +154,9 @@ async fn myvector_is_routed_unchanged(lab: &Lab<'_>) {
         "SELECT id FROM MYVECTOR_SEARCH[demo.items, id, query, 'nn=3']",
     ];
     let mut client = lab.client(1).await;
-    assert_eq!(
-        client.values(Form::Text, texts[0]).await,
-        lab.port(Role::Replica).to_string()
-    );
+    // The read runs on the primary until the node knows the new function.
+    let port = lab.port(Role::Replica).to_string();
+    client.await_values(texts[0], &port).await;
     assert_eq!(client.query(texts[1]).await.unwrap_err().code, "1064");
     let seen = "SET GLOBAL general_log = 0; SELECT HEX(argument) FROM mysql.general_log";
     let seen = lab.root(Role::Replica, seen);

@@ -108,17 +108,21 @@ fn cache(lab: &Lab) {
     let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, cache_ttl, apply) \
                 VALUES (0, 1, 'AS cached', 20, 600000, 1)";
     lab.admin(1, &format!("{rule}; LOAD MYSQL QUERY RULES TO RUNTIME"));
-    lab.runtime.block_on(async {
-        let mut client = lab.connect(1, 6033, "demo").await.expect("a client");
-        for _ in 0..3 {
-            client
-                .query_drop("SELECT name AS cached FROM customers")
-                .await
-                .expect("rows");
-        }
-        client.disconnect().await.expect("an end");
+    // Nothing is cached until the node has read the stored code.
+    wait_for("an entry of the cache", PATIENCE, || {
+        lab.runtime.block_on(async {
+            let mut client = lab.connect(1, 6033, "demo").await.expect("a client");
+            for _ in 0..3 {
+                client
+                    .query_drop("SELECT name AS cached FROM customers")
+                    .await
+                    .expect("rows");
+            }
+            client.disconnect().await.expect("an end");
+        });
+        let entries = call(lab, "get_cache_entries", json!({}));
+        entries.to_string().contains("AS cached")
     });
-    showing(lab, "get_cache_entries", &json!({}), "AS cached");
     let shown = showing(
         lab,
         "get_cache_stats",

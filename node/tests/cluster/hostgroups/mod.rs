@@ -8,9 +8,12 @@ mod pgsql;
 use std::time::Duration;
 
 use mysql_async::Conn;
+use quorumsql_harness::client::Protocol;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::nodes::Nodes;
 
 use super::support::{admin, eventually, execute, one};
+use crate::verdicts::await_verdict;
 
 /// A node, and an admin session.
 struct Node {
@@ -33,7 +36,18 @@ impl Node {
             protocol,
         };
         node.add_hostgroup(30, 1).await;
+        for hostgroup in [10, 30] {
+            node.await_verdict(hostgroup).await;
+        }
         node
+    }
+
+    async fn await_verdict(&self, hostgroup: u32) {
+        let protocol = match self.protocol {
+            "mysql" => Protocol::Mysql,
+            _ => Protocol::Pgsql,
+        };
+        await_verdict(&Nodes::of(&self.demo, protocol), 1, hostgroup).await;
     }
 
     async fn load(&mut self, module: &str, change: &str) {

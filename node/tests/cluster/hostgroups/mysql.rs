@@ -191,6 +191,7 @@ async fn settings_of_the_hostgroup(node: &mut Node) {
 }
 
 async fn without_multiplexing_each_has_its_own(node: &mut Node) {
+    node.await_verdict(31).await;
     node.set(31, &[("multiplex", "0")]).await;
     let here = async |client: &mut Conn, hostgroup| {
         one(client, &on(hostgroup, "SELECT id FROM here")).await
@@ -232,6 +233,7 @@ async fn pools_are_warmed_and_throttled(node: &mut Node) {
         ],
     )
     .await;
+    node.await_verdict(32).await;
     execute(&mut a, &[on(32, "DO 1").as_str(); 8]).await;
     node.await_counter(32, "ConnOK", 4).await;
     node.set(

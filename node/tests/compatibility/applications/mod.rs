@@ -141,7 +141,8 @@ fn a_dump_equals_a_direct_one(site: &Site) {
     assert_eq!(through, [direct.as_str(); 3]);
 }
 
-/// A session that is pinned reads on the writer.
+/// A pinned session always reads on the writer. Any other does so only until the node has read the
+/// stored code.
 fn opening_statements_leave_no_pin(site: &Site) {
     const PERL: &str = r#"use DBI;
         my $source = "DBI:MariaDB:demo;host=$ARGV[0];port=$ARGV[1]";
@@ -149,11 +150,13 @@ fn opening_statements_leave_no_pin(site: &Site) {
     let sequelize =
         |arguments: [&str; 4]| node_js("QUORUMSQL_NODE_MODULES", "open_sequelize.js", &arguments);
     let host = |node| site.demo.host(node);
-    assert_eq!(
-        program(&["perl", "-e", PERL, &host(1), MYSQL, MYSQL_PLACE]),
-        "2"
-    );
-    assert_eq!(sequelize(["mysql", &host(2), MYSQL, MYSQL_PLACE]), "2");
-    let place = sequelize(["postgres", &host(3), PGSQL, PGSQL_PLACE]);
-    assert_eq!(place, site.standby.port.to_string());
+    let perl = || program(&["perl", "-e", PERL, &host(1), MYSQL, MYSQL_PLACE]);
+    wait_for("Perl on the replica", PATIENCE, || perl() == "2");
+    wait_for("Sequelize on the replica", PATIENCE, || {
+        sequelize(["mysql", &host(2), MYSQL, MYSQL_PLACE]) == "2"
+    });
+    let standby = site.standby.port.to_string();
+    wait_for("Sequelize on the standby", PATIENCE, || {
+        sequelize(["postgres", &host(3), PGSQL, PGSQL_PLACE]) == standby
+    });
 }
