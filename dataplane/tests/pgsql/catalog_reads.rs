@@ -177,6 +177,7 @@ async fn without_a_current_verdict_no_state_passes_to_another_client() {
     directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
     step!(the_first_statement_comes_before_any_server(&server).await);
     step!(nobody_waits_for_the_first_read(&server).await);
+    step!(a_client_that_has_left_keeps_no_connection_for_a_late_verdict(&server).await);
     step!(the_first_read_fails(&server).await);
     step!(a_client_is_told_of_lost_state(&server).await);
     step!(a_connection_with_visible_state_stays(&server).await);
@@ -219,6 +220,19 @@ async fn nobody_waits_for_the_first_read(server: &Postgres) {
         equal((row.verdict, row.problem), ("never read", None))
     })
     .await;
+}
+
+/// The connection would make a `DROP DATABASE` fail.
+async fn a_client_that_has_left_keeps_no_connection_for_a_late_verdict(server: &Postgres) {
+    const LEFT: &str = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'INSERT%leaver%'";
+    let _blocker = block_reads(server, "demo").await;
+    let plane = Setup::writer(server, 2).start();
+    let leaver = client_of(plane.port, "demo").await;
+    run(&leaver, "INSERT INTO docs VALUES ('leaver')").await;
+    assert_eq!(directly(server, LEFT), "1");
+    drop(leaver);
+    let has_ended = async || equal(directly(server, LEFT), "0");
+    eventually("the connection's end", POLLING, has_ended).await;
 }
 
 async fn the_first_read_fails(server: &Postgres) {

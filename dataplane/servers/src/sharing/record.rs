@@ -13,7 +13,8 @@ use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
-use super::state::MAX_AGE;
+use super::requests::MAX_WAIT;
+use super::state::{MAX_AGE, State};
 use super::{Catalogs, CodeEffects, View};
 
 /// The most different statements of a record. A connection with more is closed.
@@ -121,6 +122,13 @@ impl Record {
     /// variables of libraries, and a catalog that was never read may have any library.
     pub(super) fn is_cleaned_by_reset(&self) -> bool {
         self.catalog.is_read() && !self.catalog.may_hide_state()
+    }
+
+    /// PostgreSQL: whether a command that drops, renames or copies the database may be waiting for the
+    /// connection. Such a command also holds up the reader's login, and fails after five seconds.
+    pub(super) fn may_block_database(&self, state: &State) -> bool {
+        self.database.key.protocol == Protocol::Pgsql
+            && (state.vacated >= Some(self.began) || self.began.elapsed() >= MAX_WAIT)
     }
 
     pub(super) fn has_outlasted_verdict(&self) -> bool {

@@ -116,6 +116,9 @@ impl<D: Dialect> Aside<PooledConnection<D>> {
             let is_cleaned = D::is_reset_as_new(connection);
             return Some(if is_cleaned { Need::Reset } else { Need::Close });
         }
+        if !has_session && !has_errand && record.may_block_database(&state) {
+            return Some(Need::Close);
+        }
         // Taking the connection can end its session, so a newcomer first waits for the verdict.
         if has_session && connection.must_be_given_up() {
             record.database.need(&mut state, record.ticket);
