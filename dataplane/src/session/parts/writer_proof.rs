@@ -129,9 +129,12 @@ fn unproven_writer(
     (!proof.holds(Duration::ZERO)).then_some(proof.writer)
 }
 
-/// Whether a write to the `writer` hostgroup would be refused, or wait for a proof.
+/// Whether a write to the `writer` hostgroup would be refused, or wait for a server or a proof.
 pub(super) fn bars_writes(ctx: &WorkerContext, protocol: Protocol, writer: HostgroupId) -> bool {
-    unproven_writer(ctx, protocol, writer).is_some() || ctx.fenced(protocol, writer, true).is_some()
+    let has_server = (ctx.candidates().of(protocol, writer).iter()).any(|server| server.is_open());
+    !has_server
+        || unproven_writer(ctx, protocol, writer).is_some()
+        || ctx.fenced(protocol, writer, true).is_some()
 }
 
 /// Waits for the proof of the domain of `hostgroup`, and returns whether it came within `limit`.
