@@ -72,6 +72,25 @@ impl Nodes {
         session.await_values(&sql, expected).await;
     }
 
+    /// Uses the database `demo` in a writer hostgroup, and waits until the node has read its code.
+    ///
+    /// Until then, statements run on the writer, keep their connections, and are not retried. No other
+    /// client may hold a connection of the hostgroup.
+    pub async fn await_verdict(&self, node: usize, hostgroup: u32) {
+        let first = format!("/* hostgroup={hostgroup} */ SELECT 1");
+        self.client(node).await.query(&first).await.expect(&first);
+        let of_demo = self.pick("", "AND database = 'demo'");
+        let is_read = format!(
+            "SELECT count(*) > 0 FROM stats_{{p}}_sharing \
+             WHERE hostgroup = {hostgroup} {of_demo} AND verdict NOT IN ('never read', 'outdated')"
+        );
+        self.await_admin(node, &is_read, "1").await;
+        let used = format!(
+            "SELECT sum(ConnUsed) FROM stats_{{p}}_connection_pool WHERE hostgroup = {hostgroup}"
+        );
+        self.await_admin(node, &used, "0").await;
+    }
+
     /// Runs `changes`, which must succeed, and puts `module` in force on all nodes. Returns the
     /// warnings of the LOAD. `module` is `WORKLOAD`, or one of the protocol's, such as `SERVERS`.
     pub async fn try_load(&self, module: &str, changes: &[&str]) -> Result<String, Error> {

@@ -46,8 +46,6 @@ mod support;
 mod tls;
 mod unauthenticated;
 mod upgrade;
-#[path = "../rules/verdicts.rs"]
-mod verdicts;
 mod workers;
 
 use quorumsql_harness::runner::main;

@@ -11,7 +11,6 @@ use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::equal;
 
 use super::support::{MYSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, text};
-use crate::verdicts::await_verdict;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -27,7 +26,7 @@ async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
     );
     for node in 1..=3 {
         for protocol in Protocol::BOTH {
-            await_verdict(&Nodes::of(&demo, protocol), node, 10).await;
+            Nodes::of(&demo, protocol).await_verdict(node, 10).await;
         }
         stage!(opening_statements_leave_no_pin(&demo.host(node)).await);
         pg_one(&pgsql(&demo.host(node)).await, "SELECT 1").await;

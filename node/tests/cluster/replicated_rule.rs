@@ -9,7 +9,6 @@ use quorumsql_harness::nodes::Nodes;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, mysql, one, percentile, pg_one, pgsql};
-use crate::verdicts::await_verdict;
 
 /// A node that does not follow within this time hangs.
 const HANG: Duration = Duration::from_secs(10);
@@ -97,7 +96,9 @@ async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
     let mut clients = Vec::new();
     for node in 1..=3 {
         admins.push(admin(&demo.host(node)).await);
-        await_verdict(&Nodes::of(&demo, Protocol::Pgsql), node, 10).await;
+        Nodes::of(&demo, Protocol::Pgsql)
+            .await_verdict(node, 10)
+            .await;
         clients.push(pgsql(&demo.host(node)).await);
     }
     execute(

@@ -4,7 +4,8 @@
 use std::fs;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::client::pgsql_login;
+use quorumsql_harness::client::{Protocol, pgsql_login};
+use quorumsql_harness::nodes::Nodes;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::{MariaDb, Postgres, Relay};
 use tokio::time::timeout;
@@ -308,6 +309,8 @@ async fn work_ends_on_a_former_address_that_falls_silent(lab: &mut Lab) {
         &format!("SET {p}-monitor_ping_interval = 200"),
         "LOAD ALL TO RUNTIME FORCE",
     ]).await;
+    let nodes = Nodes::of(&cluster.demo, server.pick(Protocol::Mysql, Protocol::Pgsql));
+    nodes.await_verdict(1, 10).await;
     let mut writes = Client::of(cluster).await;
     let mut reads = Client::of(cluster).await;
     let mut locks = Client::connect(p, &server.address()).await;

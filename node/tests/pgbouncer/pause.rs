@@ -24,6 +24,13 @@ pub(crate) async fn nothing_is_left_in_a_paused_database(lab: &Lab) {
          SET pgsql-kill_backend_connection_when_disconnect = false; SET pgsql-routing_guard = 'off'; RELOAD",
     );
     let client = lab.client(2, "quiet").await;
+    // Nothing is mirrored until the node has read the database's stored code.
+    value(&client, "SELECT 1").await;
+    lab.await_row(
+        2,
+        "SELECT database FROM stats_pgsql_sharing WHERE verdict NOT IN ('never read', 'outdated')",
+        &[("database", "quiet")],
+    );
     assert_eq!(value(&client, "SELECT 41").await, "41");
     await_start(lab, "copy");
     pause_waits_for(lab, "copy").await;

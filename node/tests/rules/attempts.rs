@@ -10,7 +10,6 @@ use tokio::net::TcpListener;
 use crate::definitions::create_writing_view;
 use crate::lab::Lab;
 use crate::relay;
-use crate::verdicts::await_verdict;
 
 /// The hostgroup behind the [`Cutter`].
 const CUT: u32 = 40;
@@ -52,7 +51,7 @@ async fn lost_connections(lab: &Lab) {
     lab.add_server(CUT, listener.local_addr().unwrap().port())
         .await;
     let serving = tokio::spawn(Arc::clone(&cutter).serve(listener, lab.server.port()));
-    await_verdict(lab, 1, CUT).await;
+    lab.await_verdict(1, CUT).await;
     // The connections that break must not put the server out of service.
     lab.set("shun_on_failures", "1000").await;
     let warnings = lab

@@ -6,7 +6,6 @@ use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use tokio::task::JoinHandle;
 
 use crate::lab::{Lab, await_hit};
-use crate::verdicts::await_verdict;
 
 /// A hostgroup with room for one connection.
 const SINGLE: u32 = 51;
@@ -286,7 +285,7 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
             &format!("destination_hostgroup = {SINGLE}"),
         ])
         .await;
-        await_verdict(lab, 1, SINGLE).await;
+        lab.await_verdict(1, SINGLE).await;
         lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
         let mut first = lab.client(1).await;
         let mut second = lab.client(1).await;

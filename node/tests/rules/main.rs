@@ -27,7 +27,6 @@ mod replicas;
 mod rewrite;
 mod switches;
 mod traffic;
-mod verdicts;
 
 use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};

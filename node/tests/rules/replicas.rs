@@ -7,7 +7,6 @@ use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use crate::lab::Lab;
 use crate::relay::SlowRelay;
-use crate::verdicts::await_verdict;
 
 const BOTH: u32 = 50;
 const SLOW_START: Duration = Duration::from_secs(2);
@@ -27,7 +26,7 @@ pub(crate) async fn check(lab: &Lab) {
     }
     lab.rules(&[&format!("destination_hostgroup = {BOTH}")])
         .await;
-    await_verdict(lab, 1, BOTH).await;
+    lab.await_verdict(1, BOTH).await;
     let servers = Servers { lab, ports };
     step!(wrong_settings_are_refused(&servers).await);
     step!(the_own_zone_comes_first_until_it_is_full(&servers).await);

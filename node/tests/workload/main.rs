@@ -22,8 +22,6 @@ mod routes;
 mod searches;
 mod tenants;
 mod transactions;
-#[path = "../rules/verdicts.rs"]
-mod verdicts;
 mod waits;
 
 use lab::{Cluster, NODES};

@@ -3,11 +3,10 @@
 use quorumsql_harness::client::{FORMS, Form};
 
 use crate::lab::{Lab, READER, Role, SPLIT, VECTOR, WRITER};
-use crate::verdicts::await_verdict;
 
 #[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    await_verdict(lab, 1, WRITER).await;
+    lab.await_verdict(1, WRITER).await;
     step!(classes_are_counted_without_configuration(lab).await);
     // Later steps need its route, and the catalog that the node reads from the destination.
     stage!(a_class_goes_to_its_replica(lab).await);

@@ -13,7 +13,6 @@ use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::nodes::Nodes;
 
 use super::support::{admin, eventually, execute, one};
-use crate::verdicts::await_verdict;
 
 /// A node, and an admin session.
 struct Node {
@@ -47,7 +46,9 @@ impl Node {
             "mysql" => Protocol::Mysql,
             _ => Protocol::Pgsql,
         };
-        await_verdict(&Nodes::of(&self.demo, protocol), 1, hostgroup).await;
+        Nodes::of(&self.demo, protocol)
+            .await_verdict(1, hostgroup)
+            .await;
     }
 
     async fn load(&mut self, module: &str, change: &str) {

@@ -10,7 +10,6 @@ use super::{PATIENCE, configure, shows};
 use crate::support::{
     ADMIN_MYSQL, MYSQL, PGSQL, admin, eventually, execute, mysql, one, pgsql, try_mysql, try_pgsql,
 };
-use crate::verdicts::await_verdict;
 
 async fn globals(conn: &mut Conn, protocol: &str, expected: &[(&str, &str)]) {
     for (name, value) in expected {
@@ -111,7 +110,7 @@ pub(super) async fn of_mysql(demo: &Demo) {
 
 /// Through node 3, which has had no clients.
 pub(super) async fn of_mysql_by_kind(demo: &Demo) {
-    await_verdict(&Nodes::of(demo, Protocol::Mysql), 3, 10).await;
+    Nodes::of(demo, Protocol::Mysql).await_verdict(3, 10).await;
     let mut client = mysql(&demo.host(3)).await;
     let stats = &mut admin(&demo.host(3)).await;
     execute(

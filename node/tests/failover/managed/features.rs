@@ -45,8 +45,12 @@ pub(super) async fn features_go_on_after_a_switchover(lab: &mut Lab) {
         lab.cluster.protocol
     );
     let before = lab.cluster.ask_node(2, &hits).await;
-    assert_eq!(other.query(CACHED).await, "after");
-    assert_ne!(lab.cluster.ask_node(2, &hits).await, before);
+    // Nothing is cached until the node has read the new primary's stored code.
+    eventually("an answer from the cache", LIMIT, async || {
+        assert_eq!(other.query(CACHED).await, "after");
+        lab.cluster.ask_node(2, &hits).await != before
+    })
+    .await;
     reuse_plan(lab, "after").await;
     lab.rejoin_after_switchover(old).await;
 }
