@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorumsql_config::rules::{Multiplex, RuleRow};
-use quorumsql_config::{Protocol, ServerStatus, Variables};
+use quorumsql_config::{Protocol, Server, ServerStatus, Variables};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
@@ -14,6 +14,7 @@ use tokio_postgres::Client;
 use crate::stored_code::row;
 use crate::support::{
     POLLING, Plane, READER, Setup, config_at, connect, directly, one, quick, run, sqlstate, told,
+    try_run,
 };
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
@@ -178,6 +179,7 @@ async fn without_a_current_verdict_no_state_passes_to_another_client() {
     step!(the_first_statement_comes_before_any_server(&server).await);
     step!(nobody_waits_for_the_first_read(&server).await);
     step!(a_client_that_has_left_keeps_no_connection_for_a_late_verdict(&server).await);
+    step!(without_a_writer_a_read_outwaits_a_slow_verdict(&server).await);
     step!(the_first_read_fails(&server).await);
     step!(a_client_is_told_of_lost_state(&server).await);
     step!(a_connection_with_visible_state_stays(&server).await);
@@ -233,6 +235,34 @@ async fn a_client_that_has_left_keeps_no_connection_for_a_late_verdict(server: &
     drop(leaver);
     let has_ended = async || equal(directly(server, LEFT), "0");
     eventually("the connection's end", POLLING, has_ended).await;
+}
+
+async fn without_a_writer_a_read_outwaits_a_slow_verdict(server: &Postgres) {
+    const SLOW: &str = "SELECT count(*) > 0 FROM pg_locks \
+        WHERE NOT granted AND waitstart < clock_timestamp() - interval '0.3 s'";
+    let read = format!("/* hostgroup={} */ SELECT FROM docs", READER.0);
+    // On a busy machine, the verdict may also outlast the longer wait.
+    eventually("a read on the replica", PATIENCE, async || {
+        let blocker = block_reads(server, "demo").await;
+        let plane = Setup::writer(server, 2).reader(server, 2).start();
+        let client = client_of(plane.port, "demo").await;
+        plane.change_servers(|server| match server.hostgroup {
+            READER => server,
+            _ => Server {
+                status: ServerStatus::OfflineHard,
+                ..server
+            },
+        });
+        let unblock = async {
+            eventually("a slow read", POLLING, async || {
+                equal(directly(server, SLOW), "t")
+            })
+            .await;
+            drop(blocker);
+        };
+        tokio::join!(try_run(&client, &read), unblock).0
+    })
+    .await;
 }
 
 async fn the_first_read_fails(server: &Postgres) {
