@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorumsql_config::ServerAddress;
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_wire::pgsql::client_keys::KnownKeys;
 
 use crate::dns::NameCache;
@@ -58,6 +58,14 @@ impl Dialer {
     /// Begins a generation that none of the existing connections has.
     pub(crate) fn next_generation(&self) -> u64 {
         self.generation.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// The oldest generation that has logged in after the last known change of the accounts.
+    pub(crate) fn oldest_login(&self, protocol: Protocol) -> &AtomicU64 {
+        match protocol {
+            Protocol::Mysql => &self.mysql_accounts,
+            Protocol::Pgsql => &self.new_defaults,
+        }
     }
 
     /// Makes the existing server connections unfit for new PostgreSQL sessions.

@@ -404,8 +404,12 @@ async fn a_poll_hangs(server: &Postgres) {
     run(&writer, "INSERT INTO docs VALUES ('mine')").await;
     assert_eq!(one(&other, LAST).await, "NULL");
 
+    // A full server admits no login that could stand in for the poll, so the pooled one must do.
+    directly(server, "ALTER ROLE leaver CONNECTION LIMIT 0");
+    run(&connect(&leaver).await.unwrap(), "SELECT 1").await;
+
     // No poll shows this change, so a new session's own login must.
-    directly(server, "ALTER ROLE leaver NOLOGIN");
+    directly(server, "ALTER ROLE leaver NOLOGIN CONNECTION LIMIT -1");
     eventually("the refusal", PATIENCE, async || {
         let refusal = connect(&leaver).await.err();
         equal(refusal.map(|error| told(&error).0), Some("28000".into()))

@@ -205,6 +205,11 @@ pub trait Dialect: Sized + 'static {
         false
     }
 
+    /// The newest `Dialer::generation` whose sessions may rely on the backend's login.
+    fn login_generation(_backend: &mut Self::Backend) -> Option<&mut u64> {
+        None
+    }
+
     /// The `Dialer::generation` when the backend was new.
     fn born(_backend: &Self::Backend) -> u64 {
         0

@@ -14,7 +14,7 @@ use super::budget::{Budgets, Priority};
 /// The most catalog connections of a node to one server.
 const CONNECTIONS: usize = 4;
 /// The most turns for routine polls, and the most for slow reads. Neither can take all turns from
-/// the reads that statements wait for.
+/// the reads that clients wait for.
 const SHARE: usize = CONNECTIONS / 2;
 /// How long a server counts as crowded after a reader has found no free turn.
 const CROWDED_FOR: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_wire::sql::{Effects, StatementFacts};
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
@@ -41,6 +41,8 @@ pub(super) struct Record {
     ddl_count: u64,
     pub(super) has_call: bool,
     pub(super) has_write: bool,
+    /// The session has dropped or replaced code behind such a statement, so no read may show what ran.
+    has_removed_code: bool,
 }
 
 /// The verdict on a [`Record`].
@@ -72,6 +74,7 @@ impl Record {
             ddl_count: view.database.borrow().ddl_count.load(Ordering::Acquire),
             has_call: false,
             has_write: false,
+            has_removed_code: false,
         }
     }
 
@@ -113,6 +116,7 @@ impl Record {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
+        self.has_removed_code |= other.has_removed_code;
         for recorded in &other.statements {
             self.add(&recorded.schema, &recorded.statement, recorded.is_refused);
         }
@@ -146,6 +150,7 @@ impl Record {
     }
 
     pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>, is_refused: bool) {
+        self.has_removed_code |= self.has_write && removes_code(statement);
         // DDL names the code that it defines without running it.
         if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;
@@ -206,6 +211,11 @@ impl Record {
                 found = found.with(&now);
             }
         }
+        // The server is asked as after dynamic SQL.
+        if self.has_removed_code {
+            found.suspects.add(Suspect::Anything);
+            cause = cause.or(self.statements.first().map(|first| &first.statement));
+        }
         // MySQL: after further DDL, the verdict may have missed the code that has run. A routine that
         // was dropped during the read looks unreadable until the next poll.
         let is_overtaken = protocol == Protocol::Mysql
@@ -229,4 +239,15 @@ impl Record {
             Protocol::Pgsql => facts.definition.is_some(),
         }
     }
+}
+
+/// Whether a statement drops or replaces a routine or a trigger.
+fn removes_code(facts: &StatementFacts) -> bool {
+    let has = |wanted: &[&str]| {
+        let mut words = facts.digest_text.split(u8::is_ascii_whitespace);
+        words.any(|word| (wanted.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes())))
+    };
+    facts.class == StatementClass::Ddl
+        && has(&["drop", "replace"])
+        && has(&["function", "procedure", "routine", "trigger"])
 }

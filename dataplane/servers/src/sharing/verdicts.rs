@@ -169,11 +169,7 @@ fn note_accounts(catalogs: &Catalogs, key: &Key, state: &mut State, accounts: &s
     if (state.connections).note_accounts(accounts, dialer, Instant::now())
         && (state.quota.as_ref()).is_none_or(|quota| quota.note_accounts(of_server))
     {
-        let oldest = match key.protocol {
-            Protocol::Mysql => &dialer.mysql_accounts,
-            Protocol::Pgsql => &dialer.new_defaults,
-        };
-        oldest.fetch_max(dialer.next_generation(), Ordering::Relaxed);
+        (dialer.oldest_login(key.protocol)).fetch_max(dialer.next_generation(), Ordering::Relaxed);
     }
 }
 

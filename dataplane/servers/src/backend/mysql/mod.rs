@@ -186,7 +186,7 @@ pub struct BackendState {
     pub is_dedicated: bool,
     /// The session that the connection's id stands for.
     pub tenure: Tenure,
-    /// The `Dialer::generation` before the login.
+    /// The newest `Dialer::generation` whose sessions may rely on the connection's login.
     accounts: u64,
     /// The generation when the connection was opened, or reset between clients.
     pub born: u64,
@@ -384,6 +384,10 @@ impl Dialect for Mysql {
 
     fn is_reset_as_new(backend: &Backend) -> bool {
         backend.may_be_reset_for_others()
+    }
+
+    fn login_generation(backend: &mut Backend) -> Option<&mut u64> {
+        Some(&mut backend.state.accounts)
     }
 
     fn born(backend: &Backend) -> u64 {

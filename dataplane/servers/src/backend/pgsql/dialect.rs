@@ -40,6 +40,8 @@ pub struct Login {
     pub password: Password,
     /// The session takes no connection that was opened before this `Dialer::generation`.
     pub born: u64,
+    /// The session takes no connection that logged in before this generation, unless the server is full.
+    pub accounts: u64,
     /// The server that a private session has asked for.
     pub server: Option<Arc<NamedServer>>,
     /// The custom settings that the session may have used.
@@ -170,6 +172,7 @@ impl Dialect for Pgsql {
     #[inline]
     fn fits(backend: &Self::Backend, login: &Login) -> bool {
         backend.state.born >= login.born
+            && backend.state.accounts >= login.accounts
             && Self::named_server(login).is_none_or(|named| named.accepts(backend.state.machine))
             && (backend.state.names.is_empty() || login.accepts_names_of(&backend.state))
     }
@@ -225,6 +228,10 @@ impl Dialect for Pgsql {
 
     async fn answers_in_order(backend: &mut Self::Backend) -> Option<bool> {
         backend.answers_in_order().await.ok()
+    }
+
+    fn login_generation(backend: &mut Self::Backend) -> Option<&mut u64> {
+        Some(&mut backend.state.accounts)
     }
 
     fn born(backend: &Self::Backend) -> u64 {

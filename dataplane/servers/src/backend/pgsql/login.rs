@@ -312,6 +312,7 @@ pub(crate) async fn connect(
         opened,
         setup,
         born,
+        accounts: born,
         key,
         ..ConnectionState::default()
     };

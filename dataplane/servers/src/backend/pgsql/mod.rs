@@ -89,6 +89,8 @@ pub struct ConnectionState {
     default_message_level: String,
     /// The `Dialer::generation` when the connection was opened.
     pub born: u64,
+    /// The newest generation whose sessions may rely on the connection's login.
+    pub(crate) accounts: u64,
     /// The stamp of the last session that used sequences on the connection; 0 if none has.
     pub sequences: u64,
     /// The role or database is read-only by default, although the server accepts writes.

@@ -8,6 +8,7 @@ pub(super) mod upkeep;
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::intern::HashedMap;
@@ -187,6 +188,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         for idle in self.take_all_idle(|idle| !idle.slot.is_online()) {
             self.keep_or_close(idle);
         }
+        self.trust_logins_for_refused();
         // A connection that fits a waiter must not be closed to make room for that waiter.
         self.offer_idle();
         self.reset_for_refused();
@@ -259,6 +261,22 @@ impl<D: Dialect> Pool<D> {
         if let Some(replaced) = replaced {
             replaced.close(CloseReason::Replaced);
         }
+    }
+
+    /// Lets the login of an idle connection count as recent, if the server refuses a newer one and its
+    /// accounts are not known to have changed.
+    fn trust_logins_for_refused(&self) {
+        let dialer = &self.worker.dialer;
+        let oldest = dialer.oldest_login(D::PROTOCOL).load(Ordering::Relaxed);
+        self.take_all_idle(|idle| {
+            if idle.refused_queue().is_some()
+                && let Some(login) = D::login_generation(&mut idle.backend)
+                && *login >= oldest
+            {
+                *login = dialer.generation();
+            }
+            false
+        });
     }
 
     /// Resets the idle connections that are too old for their sessions, if the server refuses the

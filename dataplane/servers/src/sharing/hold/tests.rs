@@ -127,6 +127,23 @@ fn a_connection_stays_aside_until_a_harmless_verdict_shares_it() {
 }
 
 #[test]
+fn code_that_its_session_has_removed_before_the_verdict_leads_to_a_check() {
+    for (first, second, end) in [
+        ("INSERT INTO t VALUES (1)", "DROP TRIGGER g", None),
+        (CALL, "CREATE OR REPLACE PROCEDURE p() DO 1", None),
+        ("DROP TRIGGER g", CALL, Some(End::Share)),
+        (CALL, "CREATE PROCEDURE q() DO 1", Some(End::Share)),
+    ] {
+        let mut session = Session::new();
+        session.run(first);
+        let socket = session.run_and_release(second, true);
+        session.verdict(HARMLESS);
+        assert_eq!(socket.end.get(), end, "{first}; {second}");
+        assert_eq!(session.records.take_suspected().is_some(), end.is_none());
+    }
+}
+
+#[test]
 fn suspects_lead_to_the_sessions_check_or_on_a_reader_to_a_reset() {
     let mut session = Session::new();
     let of_writer = session.run_and_release(CALL, true);

@@ -116,7 +116,7 @@ impl Demand {
         if !self.changed.is_empty() {
             for name in reaching(self.changed.iter().copied(), catalog) {
                 // The read for an open ticket has not begun, so it sees the change. A new ticket
-                // would leave the statements that wait for that read without a verdict.
+                // would leave the statements that need that read without a verdict.
                 self.entry(name).ticket = self.wanted.get(&name).map(|open| *open.end());
             }
         }
@@ -126,7 +126,7 @@ impl Demand {
             .fold(ticket, u64::min)
     }
 
-    /// The schemas that statements wait for, in order of arrival.
+    /// The schemas that statements need, in order of arrival.
     pub(super) fn wanted(&self) -> Vec<NameKey> {
         let mut names: Vec<_> = self.wanted.keys().copied().collect();
         names.sort_by_key(|name| self.wanted[name].start());

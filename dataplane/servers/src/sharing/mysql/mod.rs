@@ -39,7 +39,7 @@ use super::verdicts::Attempt;
 const WANTED_TIME: Duration = Duration::from_millis(100);
 /// The longest part of a sweep in one attempt.
 const SWEEP_TIME: Duration = Duration::from_millis(500);
-/// The shortest time between two parts of a sweep, if statements wait for the attempts.
+/// The shortest time between two parts of a sweep, if statements need the attempts.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A schema's name, behind its key.
@@ -79,7 +79,7 @@ struct Listed {
     is_new: bool,
 }
 
-/// Reads the schemas that statements wait for, and continues the sweep.
+/// Reads the schemas that statements need, and continues the sweep.
 pub(super) async fn read(
     visit: &mut Visit<'_>,
     attempt: &mut Attempt,

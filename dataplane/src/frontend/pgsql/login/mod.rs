@@ -279,8 +279,7 @@ async fn dialogue(
         && ctx.rows.cutovers(Protocol::Pgsql).hold(hostgroup).is_none()
     {
         core.refresh(&view);
-        let login = &mut core.account.login;
-        login.born = login.born.max(view.oldest_login(&ctx.catalogs));
+        core.account.login.accounts = view.oldest_login(&ctx.catalogs);
     }
     backend::authentication_ok(&mut out);
     let is_guessed = welcome(link, session, &core, &identity, hostgroup, &mut out).await?;

@@ -39,7 +39,7 @@ pub(crate) async fn welcome(
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(NodeError::LoginFenced.with(text)).into());
     }
-    let version = (config.index, login.born);
+    let version = (config.index, login.born.max(login.accounts));
     let known_by = (
         hostgroup,
         key.parts().user.clone(),

@@ -105,8 +105,8 @@ enum Stage {
 struct Binding {
     numbers: Numbers,
     new: Option<NewPlan>,
-    /// A hash of the time at which the server has analyzed the plan's statements, once it has told.
-    analyzed: Option<u64>,
+    /// A hash of the time at which the server has analyzed the plan's statements.
+    analyzed: u64,
     is_change: bool,
     /// The original would send the notices again, so the client gets none before the attempt has
     /// succeeded.
@@ -275,12 +275,12 @@ impl Binding {
     #[inline]
     fn add_row(&mut self, body: &[u8]) {
         let Some(new) = &mut self.new else {
-            self.analyzed = Some(xxh3_64(body.get(ROW_HEADER..).unwrap_or_default()));
+            self.analyzed = xxh3_64(body.get(ROW_HEADER..).unwrap_or_default());
             return;
         };
         if let Ok([Some(oid), Some(version), size, Some(now)]) = decode_data_row(body).as_deref() {
             new.present.add(oid, version, *size);
-            self.analyzed = Some(xxh3_64(now));
+            self.analyzed = xxh3_64(now);
         }
     }
 }
@@ -409,7 +409,7 @@ impl StatementMap<'_> {
         let stage = Stage::Binding(Binding {
             numbers,
             new,
-            analyzed: None,
+            analyzed: 0,
             is_change: read.template.parameters.write == Some(WriteKind::Change),
             notices: None,
         });

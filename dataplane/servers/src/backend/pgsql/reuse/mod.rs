@@ -19,7 +19,7 @@
 //! |---|---|
 //! | A table changes between the proof and the plan. | A new plan's first execution reads the state of its tables, which must be that of the proof. |
 //! | A table, a view or the search path changes later. | The server analyzes the read again, so this execution is right. The plan's check notices that, and the plan ends. |
-//! | A schema's `USAGE` is revoked, a small table doubles, or the server reloads its configuration. | The server would keep the plan, so the check fails before the read runs. |
+//! | A schema's `USAGE` is revoked, a table outgrows its plan, or the server reloads its configuration. | The server would keep the plan, so the check fails before the read runs. |
 //! | A parameter keeps its inferred type after its column has got another. | Each execution checks the columns of its tables ([`Template`]). |
 //! | A setting or role gives the text another meaning. | A plan serves only the settings that it was made under ([`FrequentRead`]). |
 //! | A new function or cast hides a built-in one. | DDL through any node, and each change that the catalog's poll sees, ends all plans ([`SchemaVersion`]). |

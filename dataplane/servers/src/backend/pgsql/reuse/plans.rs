@@ -175,14 +175,14 @@ impl Plans {
     /// Notes that the plan with these `numbers` begins to run, and when the server has `analyzed` it.
     /// Returns `false` if the server has analyzed it again, which spends it.
     #[inline]
-    pub(super) fn begin(&mut self, hash: u64, numbers: Numbers, analyzed: Option<u64>) -> bool {
+    pub(super) fn begin(&mut self, hash: u64, numbers: Numbers, analyzed: u64) -> bool {
         // A pipeline's later read may have replaced the plan since this one was sent.
         let Some(plan) = (self.by_hash.get_mut(&hash)).filter(|plan| plan.numbers == numbers)
         else {
             return true;
         };
         self.running = Some(hash);
-        let is_unchanged = analyzed.is_none_or(|time| *plan.analyzed.get_or_insert(time) == time);
+        let is_unchanged = *plan.analyzed.get_or_insert(analyzed) == analyzed;
         plan.is_spent |= !is_unchanged;
         is_unchanged
     }
@@ -384,7 +384,7 @@ mod tests {
         ] {
             let mut plans = with_plan(&own);
             for (analyzed, time) in [first, second] {
-                plans.begin(1, NUMBERS, Some(analyzed));
+                plans.begin(1, NUMBERS, analyzed);
                 plans.note_time(time);
             }
             assert_eq!(plans.find(&own, at(0)) == Planned(NUMBERS), is_kept);
