@@ -14,14 +14,15 @@ const LIMIT: usize = 256;
 /// The most idle connections with different names that a new connection leaves open.
 const MAX_SPARED: usize = 4;
 
-/// A sorted set of custom setting names. A boxed slice, because each idle session has three sets.
+/// A sorted set of custom setting names; `None` if it is empty.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub struct SettingNames(Box<[Box<str>]>);
+#[expect(clippy::box_collection, reason = "each idle session has three sets")]
+pub struct SettingNames(Option<Box<Vec<Box<str>>>>);
 
 impl SettingNames {
     /// Adds a name, unless it is a built-in setting (one without a dot).
     pub fn add(&mut self, name: &str) {
-        let name = if self.0.len() < LIMIT || self.has(name) {
+        let name = if self.len() < LIMIT || self.has(name) {
             name
         } else {
             UNKNOWN_NAMES
@@ -56,13 +57,13 @@ impl SettingNames {
     /// The number of names.
     #[inline]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.sorted().len()
     }
 
     /// Whether the set has no name.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
     /// Removes a name.
@@ -73,9 +74,13 @@ impl SettingNames {
     }
 
     fn edit(&mut self, change: impl FnOnce(&mut Vec<Box<str>>)) {
-        let mut names = std::mem::take(&mut self.0).into_vec();
-        change(&mut names);
-        self.0 = names.into();
+        change(self.0.get_or_insert_default());
+        self.0.take_if(|names| names.is_empty());
+    }
+
+    #[inline]
+    fn sorted(&self) -> &[Box<str>] {
+        self.0.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// Whether the set contains `name`.
@@ -86,7 +91,7 @@ impl SettingNames {
     /// Whether the set is a subset of `others`.
     #[inline(always)]
     pub fn is_within(&self, others: &Self) -> bool {
-        self.0.is_empty() || self.are_all_in(others)
+        self.is_empty() || self.are_all_in(others)
     }
 
     /// Out of line, because most sessions have no names.
@@ -97,11 +102,11 @@ impl SettingNames {
 
     /// The names, in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|name| &**name)
+        self.sorted().iter().map(|name| &**name)
     }
 
     fn find(&self, name: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|known| (**known).cmp(name))
+        self.sorted().binary_search_by(|known| (**known).cmp(name))
     }
 }
 
@@ -128,7 +133,7 @@ mod tests {
             ("abcd", None),
             ("abcde", Some(0)),
         ] {
-            let names = |letter| SettingNames([format!("app.{letter}").into()].into());
+            let names = |letter| SettingNames(Some(Box::new(vec![format!("app.{letter}").into()])));
             let all: Vec<_> = misfits.chars().map(names).collect();
             assert_eq!(replaced(&Vec::from_iter(&all)), expected, "{misfits}");
         }

@@ -38,6 +38,9 @@ use crate::backend::pgsql::prepared::{ServerName, StatementMap};
 // error would fail the client's transaction.
 const SAVEPOINT: &[u8] = b"SAVEPOINT __qsql_plan";
 const RELEASE: &[u8] = b"RELEASE __qsql_plan";
+/// The server learns of other sessions' DDL and revokes whenever it parses a table's name. A Bind
+/// makes it look only if the transaction does not have the table's lock yet (`LockRelationOid`).
+const CATCH_UP: &[u8] = b"SELECT FROM pg_catalog.pg_am";
 const UNDO: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan";
 /// Fails the transaction itself, which then releases its locks as it would without the savepoint.
 const FAIL: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan; EXECUTE __qsql_poison";
@@ -382,6 +385,7 @@ impl StatementMap<'_> {
         }
         if replaced.guard == Guard::Savepoint {
             commands.run_text(SAVEPOINT, NO_VALUES);
+            frontend::parse(commands.out, b"", CATCH_UP, b"");
         }
         commands
     }
