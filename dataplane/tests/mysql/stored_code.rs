@@ -399,6 +399,7 @@ fn clients_go_on_while_the_read_of_the_catalog_hangs() {
     let server = MariaDb::start(1, &[]);
     block_on(async {
         step!(a_trigger_gets_the_id_of_its_own_client(server.port).await);
+        step!(a_verdict_that_comes_during_a_call_counts_for_it(server.port).await);
         step!(a_locked_account_gets_no_pooled_connection(server.port).await);
     });
     step!(only_the_verdict_ends_a_session_whose_connection_is_gone(
@@ -443,6 +444,38 @@ async fn a_trigger_gets_the_id_of_its_own_client(server: u16) {
     assert_eq!(text(&mut admin, are_right).await, "1");
     close(blocker).await;
     run(&mut admin, &["DROP TABLE notes"]).await;
+}
+
+async fn a_verdict_that_comes_during_a_call_counts_for_it(server: u16) {
+    const CALLS: &str =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE info = 'CALL passes()'";
+    const READ: &str = "SELECT COALESCE(@passed, 'none')";
+    let mut admin = direct(server).await;
+    let objects = [
+        "CREATE TABLE gate SELECT 1 AS n",
+        "CREATE PROCEDURE passes() BEGIN UPDATE gate SET n = 2; SET @passed = 'mine'; END",
+        "BEGIN",
+        "SELECT n FROM gate FOR UPDATE",
+    ];
+    run(&mut admin, &objects).await;
+    let blocker = block_reads(server).await;
+    let proxy = Setup::pool(server, 2).start();
+    let mut caller = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    let mut other = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    tokio::join!(run(&mut caller, &["CALL passes()"]), async {
+        let has_begun = async || equal(text(&mut admin, CALLS).await, "1");
+        eventually("the call", PATIENCE, has_begun).await;
+        close(blocker).await;
+        eventually("the verdict", PATIENCE, async || {
+            !row(&proxy).routines.is_empty()
+        })
+        .await;
+        run(&mut other, &["SELECT n FROM gate"]).await;
+        run(&mut admin, &["COMMIT"]).await;
+    });
+    assert_eq!(text(&mut other, READ).await, "none");
+    assert_eq!(text(&mut caller, READ).await, "mine");
+    run(&mut admin, &["DROP PROCEDURE passes"]).await;
 }
 
 async fn a_locked_account_gets_no_pooled_connection(server: u16) {

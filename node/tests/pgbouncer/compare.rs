@@ -5,7 +5,7 @@ use std::fs;
 
 use quorumsql_harness::process::run;
 use quorumsql_harness::servers::PgBouncer;
-use quorumsql_harness::wait::wait_for;
+use quorumsql_harness::wait::{eventually, wait_for};
 use tokio_postgres::{Client, NoTls};
 
 use crate::lab::{LIMIT, Lab, pid, value};
@@ -176,6 +176,12 @@ async fn each_pair_has_its_pool(pooler: &Pooler) {
 
 async fn session_mode_cleans_and_reuses(pooler: &Pooler) {
     for (user, database) in [("demo", "jobs"), ("solo", "demo")] {
+        // A node closes the connections of sessions that have come before it has read the stored code.
+        let new_pid = async || pid(&pooler.client(user, database).await).await;
+        eventually("a reused connection", LIMIT, async || {
+            new_pid().await == new_pid().await
+        })
+        .await;
         let mut client = pooler.client(user, database).await;
         let first = value(&client, "SELECT pg_backend_pid()").await;
         for sql in [LITTER, "SET work_mem = '9MB'", "SELECT 1"] {

@@ -24,11 +24,11 @@
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
-//! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer at once; only a
-//! read that would lose its replica, or be refused as a write, waits. Step 2 must wait for the verdict,
-//! because the question needs names: PostgreSQL lists no custom setting, and MySQL lists no session
-//! state to an ordinary account. Asking for all kinds at once would miss a tenant's id, and the reset
-//! would take that id from its client.
+//! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer at once; it waits
+//! only as a read that would lose its replica or be refused as a write, or to drop MySQL code that its
+//! session has just run. Step 2 must wait for the verdict, because the question needs names:
+//! PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account. Asking
+//! for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
 //!
 //! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
 //! of them needs it and the verdict is late, the server is asked for all that needs no name, and the
@@ -84,6 +84,7 @@ pub use mysql::grants::Grants;
 pub use notice::Notice;
 pub use object::CodeEffects;
 pub use record::Finding;
+pub use record::{Answered, removes_code};
 pub use requests::{MAX_WAIT, REPLICA_WAIT};
 pub use sequences::SequenceUse;
 pub use settings::Asked;

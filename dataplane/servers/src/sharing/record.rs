@@ -28,6 +28,19 @@ struct Recorded {
     is_refused: bool,
 }
 
+/// A MySQL statement whose verdict has turned out to be outdated.
+pub struct Answered<'a> {
+    /// The schema in which the statement has run.
+    pub schema: &'a str,
+    /// `None` if the statement has pinned its session already.
+    pub statement: Option<&'a Rc<KnownStatement>>,
+    /// The server has not found a routine. The call then pins nobody if the verdict lacks it too.
+    pub is_refused: bool,
+    /// The catalog of a provisional verdict. Its view may have got a newer one while the statement
+    /// waited or ran, whose findings the session has not followed.
+    pub judged_by: Option<&'a Arc<Catalog>>,
+}
+
 pub(super) struct Record {
     pub(super) database: Arc<Database>,
     /// The catalog whose findings the session has followed.
@@ -75,6 +88,13 @@ impl Record {
             has_call: false,
             has_write: false,
             has_removed_code: false,
+        }
+    }
+
+    /// Notes the catalog by which the next statement was judged, if that is the record's first.
+    pub(super) fn begin_with(&mut self, catalog: &Arc<Catalog>) {
+        if self.statements.is_empty() {
+            self.catalog = Arc::clone(catalog);
         }
     }
 
@@ -242,7 +262,8 @@ impl Record {
 }
 
 /// Whether a statement drops or replaces a routine or a trigger.
-fn removes_code(facts: &StatementFacts) -> bool {
+#[must_use]
+pub fn removes_code(facts: &StatementFacts) -> bool {
     let has = |wanted: &[&str]| {
         let mut words = facts.digest_text.split(u8::is_ascii_whitespace);
         words.any(|word| (wanted.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes())))

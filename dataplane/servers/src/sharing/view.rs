@@ -247,6 +247,11 @@ impl View {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
     }
 
+    /// The same catalog, to keep beyond the next check.
+    pub fn keep_catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog.borrow())
+    }
+
     /// The lowest `born` value of a connection that may be taken from the pool.
     pub fn oldest_connection(&self) -> u64 {
         self.oldest_connection.get()

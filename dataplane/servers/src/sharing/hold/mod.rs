@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use self::records::{Aside, Connection, End, Records};
 use super::errand::Errand;
-use super::record::{Finding, Record};
+use super::record::{Answered, Finding, Record};
 use super::{Catalogs, View, reader};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
@@ -211,19 +211,21 @@ impl<D: Dialect> Hold<D> {
         }
     }
 
-    /// MySQL: like [`Self::record`], for a `call` of a routine that the server has not found. It pins
-    /// nobody if the verdict lacks the routine too.
+    /// MySQL: like [`Self::record`], for a statement that has been answered.
     #[cold]
-    pub fn record_refused(
+    pub fn record_answered(
         &mut self,
         catalogs: &Rc<Catalogs>,
         view: &View,
         connection: &mut PooledConnection<D>,
-        schema: &str,
-        call: &Rc<KnownStatement>,
+        answered: &Answered<'_>,
     ) {
         if let Some(mut record) = self.withhold(catalogs, view, connection) {
-            record.extend(catalogs, view, schema, [(call, true)], false);
+            if let Some(catalog) = answered.judged_by {
+                record.begin_with(catalog);
+            }
+            let statement = answered.statement.map(|it| (it, answered.is_refused));
+            record.extend(catalogs, view, answered.schema, statement, false);
         }
     }
 

@@ -11,7 +11,7 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::{MissingPrivilege, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::{PooledConnection, Residue};
-use quorumsql_servers::sharing::{CodeEffects, View, only_defines};
+use quorumsql_servers::sharing::{Answered, CodeEffects, View, only_defines};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
@@ -74,13 +74,13 @@ impl Suspicion {
         }
 
         if let Some(view) = core.lookup.outdated_view(request.verdict.basis()) {
-            let (catalogs, schema) = (&core.ctx.catalogs, state.texts().schema_of(request));
-            if pin.is_none() && request.traits.is_opaque() && is_refused() {
-                (core.hold).record_refused(catalogs, &view, server, schema, &request.facts);
-            } else {
-                let text = pin.is_none().then_some(&request.facts);
-                (core.hold).record(catalogs, &view, server, schema, text, false);
-            }
+            let answered = Answered {
+                schema: state.texts().schema_of(request),
+                statement: pin.is_none().then_some(&request.facts),
+                is_refused: request.traits.is_opaque() && is_refused(),
+                judged_by: request.verdict.provisional_catalog(),
+            };
+            (core.hold).record_answered(&core.ctx.catalogs, &view, server, &answered);
         }
         (core.hold).wake_for_check(|| entry.signaller(Signal::Review));
         // A late verdict may show dynamic SQL, and the text is gone by then.

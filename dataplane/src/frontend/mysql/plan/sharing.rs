@@ -2,12 +2,15 @@
 //! connection accordingly.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{Basis, CatalogWait, CodeEffects, ReadRisk, View};
+use quorumsql_servers::sharing::{
+    Basis, Catalog, CatalogWait, CodeEffects, MAX_WAIT, ReadRisk, View, removes_code,
+};
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use crate::frontend::mysql::MysqlCore;
@@ -31,6 +34,8 @@ pub(crate) struct Verdict {
     /// The request has waited for the catalog, and does not wait again.
     has_waited: bool,
     basis: Basis,
+    /// The catalog, if the basis is provisional.
+    catalog: Option<Arc<Catalog>>,
     may_pin: bool,
     pin: Option<Pin>,
     calls_write: bool,
@@ -41,6 +46,10 @@ impl Verdict {
     #[inline]
     pub(crate) fn basis(&self) -> Basis {
         self.basis
+    }
+
+    pub(crate) fn provisional_catalog(&self) -> Option<&Arc<Catalog>> {
+        self.catalog.as_ref()
     }
 
     /// Whether a verdict that has not come yet may pin the session.
@@ -81,7 +90,7 @@ pub(crate) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Checks a request against the catalog of stored code. Breaks if a read must first wait
+    /// Checks a request against the catalog of stored code. Breaks if it must first wait
     /// for the catalog.
     #[inline]
     pub(crate) fn check(&mut self, request: &mut Request) -> ControlFlow<CatalogWait> {
@@ -100,10 +109,9 @@ impl Judge<'_> {
                     let schema = self.state.texts().schema_of(request);
                     let ticket = self.core.ticket_for(&view, schema, [&**request.facts]);
                     let needs_verdict = self.needs_verdict(request, &view);
-                    let (side, sent) = (&request.config.mysql, (traits.class, &request.route));
                     if needs_verdict
                         && !request.verdict.has_waited
-                        && let Some(wait) = self.core.catalog_wait(&view, ticket, side, sent)
+                        && let Some(wait) = self.catalog_wait(request, &view, ticket)
                     {
                         request.verdict.has_waited = true;
                         return Break(wait);
@@ -115,6 +123,17 @@ impl Judge<'_> {
         }
         self.place(request);
         Continue(())
+    }
+
+    /// Code that is dropped before it is read would pin the session that has run it, because the server
+    /// lists no locks and temporary tables. Migrations create, call and drop procedures.
+    #[inline]
+    fn catalog_wait(&self, request: &Request, view: &View, ticket: u64) -> Option<CatalogWait> {
+        if self.core.hold.ticket(view) > 0 && removes_code(&request.facts) {
+            return view.wait(ticket, || Some(MAX_WAIT));
+        }
+        let sent = (request.traits.class, &request.route);
+        (self.core).catalog_wait(view, ticket, &request.config.mysql, sent)
     }
 
     /// Whether a newer catalog can matter. A lone read without a table or a call runs no stored code,
@@ -157,6 +176,8 @@ impl Judge<'_> {
             calls.writes && !request.facts.calls_only_vectors || request.writes_implicitly();
         request.verdict.code = view.catalog().judge(schema, &request.facts, calls);
         request.verdict.pin = request.verdict.code.pin();
+        request.verdict.catalog =
+            (request.verdict.basis.is_provisional()).then(|| view.keep_catalog());
         if view.catalog().reads_may_pin(schema) && opens_transaction(self.state, request) {
             self.move_to_writer(request);
         }
