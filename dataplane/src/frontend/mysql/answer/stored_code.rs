@@ -82,6 +82,11 @@ impl Suspicion {
             };
             (core.hold).record_answered(&core.ctx.catalogs, &view, server, &answered);
         }
+        // The verdict would not reach a pinned connection, whose table the routine may have dropped.
+        if is_judged_again && request.traits.is_opaque() && state.affinity.pins.has(Pin::Temporary)
+        {
+            state.affinity.pins.add(Pin::Unchecked);
+        }
         (core.hold).wake_for_check(|| entry.signaller(Signal::Review));
         // A late verdict may show dynamic SQL, and the text is gone by then.
         let may_run_strings =
