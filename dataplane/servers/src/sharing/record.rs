@@ -56,6 +56,8 @@ pub(super) struct Record {
     pub(super) has_write: bool,
     /// The session has dropped or replaced code behind such a statement, so no read may show what ran.
     has_removed_code: bool,
+    /// The verdict takes no effect before this time, because the session may ask for its last id.
+    pub(super) kept_until: Option<Instant>,
 }
 
 /// The verdict on a [`Record`].
@@ -88,6 +90,7 @@ impl Record {
             has_call: false,
             has_write: false,
             has_removed_code: false,
+            kept_until: None,
         }
     }
 
@@ -199,6 +202,9 @@ impl Record {
 
     /// The verdict, if it has come, on a connection that was `born` in this generation.
     pub(super) fn verdict(&self, born: u64) -> Option<Outcome> {
+        if self.kept_until > Some(Instant::now()) {
+            return None;
+        }
         let state = self.database.state.lock();
         let catalog =
             &*(state.requests.cleared >= self.ticket).then(|| Arc::clone(&state.catalog))?;

@@ -344,6 +344,13 @@ impl<D: Dialect> Hold<D> {
         Some(connection.attach(request.holder))
     }
 
+    /// Keeps the connection in use from other clients for `limit` after its release, even if its verdict
+    /// comes sooner. Returns `false` if that connection waits for no verdict.
+    #[inline]
+    pub fn keep_for(&mut self, limit: Duration) -> bool {
+        self.with(|held| held.records.keep_until(Instant::now() + limit))
+    }
+
     /// Releases the session's connection, or sets it aside if it has a record.
     #[cold]
     pub fn release(&mut self, mut connection: PooledConnection<D>, may_pin: bool) {

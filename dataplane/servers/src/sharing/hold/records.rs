@@ -9,6 +9,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use quorumsql_observe::stats::CloseReason;
 
@@ -91,6 +92,16 @@ impl<C: Connection> Records<C> {
         &mut self.entries[at].0
     }
 
+    /// Keeps the connection in use aside until `end`, whenever its verdict comes. Returns `false` if
+    /// that connection has no record.
+    pub(super) fn keep_until(&mut self, end: Instant) -> bool {
+        let mut entries = self.entries.iter_mut();
+        let in_use = entries.find(|(_, state)| matches!(state, State::InUse));
+        in_use
+            .map(|(record, _)| record.kept_until = Some(end))
+            .is_some()
+    }
+
     /// Takes out the record of the connection in use, for [`Self::set_aside`] or [`Self::note_gone`].
     pub(super) fn take_in_use(&mut self) -> Option<Record> {
         let (record, _) = self.remove(|state| matches!(state, State::InUse))?;
@@ -117,7 +128,7 @@ impl<C: Connection> Records<C> {
         let is_suspected = |state: &State<C>| matches!(state, State::Suspected(connection, _) if serves(connection));
         let is_aside =
             |state: &State<C>| matches!(state, State::Aside(aside) if serves(&aside.connection));
-        let (record, state) = self
+        let (mut record, state) = self
             .remove(is_suspected)
             .or_else(|| self.remove(is_aside))?;
         let (State::Suspected(connection, _) | State::Aside(Aside { connection, .. })) = state
@@ -125,6 +136,7 @@ impl<C: Connection> Records<C> {
             return None;
         };
         self.take_in_use();
+        record.kept_until = None;
         self.entries.push((record, State::InUse));
         Some(connection)
     }

@@ -127,6 +127,22 @@ fn a_connection_stays_aside_until_a_harmless_verdict_shares_it() {
 }
 
 #[test]
+fn a_verdict_does_not_take_the_connection_from_a_session_that_may_ask_for_its_id() {
+    let mut session = Session::new();
+    let end = Instant::now() + std::time::Duration::from_secs(600);
+    assert!(!session.records.keep_until(end));
+    session.run(CALL);
+    assert!(session.records.keep_until(end));
+    let socket = session.run_and_release(CALL, true);
+    session.verdict(HARMLESS);
+    assert_eq!(socket.end.get(), None);
+    assert!(session.records.take_back(|_| true).is_some());
+    let socket = session.run_and_release(CALL, true);
+    session.verdict(HARMLESS);
+    assert_eq!(socket.end.get(), Some(End::Share));
+}
+
+#[test]
 fn code_that_its_session_has_removed_before_the_verdict_leads_to_a_check() {
     for (first, second, end) in [
         ("INSERT INTO t VALUES (1)", "DROP TRIGGER g", None),

@@ -64,11 +64,10 @@ impl Acquiring<'_> {
                 self.deadline.restart();
             }
         } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
-            // A hold keeps the connection anyway, and stored code's residue needs its owner's end.
-            let is_plain = !self.core.hold.is_active()
-                && !server.conn.is_reserved()
-                && !server.conn.state.residue.exists();
-            if server.request.awaits_question && is_plain {
+            // Stored code's residue needs its owner's end.
+            let is_plain = !server.conn.is_reserved() && !server.conn.state.residue.exists();
+            if server.request.awaits_question && !self.core.hold.keep_for(QUESTION_WAIT) && is_plain
+            {
                 return self.last_id.keep(server.conn.into_pooled(), QUESTION_WAIT);
             }
             self.core.release(server.conn.into_pooled());
