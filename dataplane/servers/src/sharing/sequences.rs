@@ -46,8 +46,10 @@ pub enum SequenceUse {
     /// The request reads no last value, but its client may ask for one next, as PDO's
     /// `lastInsertId()` does after an INSERT without RETURNING.
     MayBeAsked,
-    /// The request may read a last value. Also assumed where a number may be taken, unless the
-    /// database has a sequence with a cache.
+    /// The request reads no last value, but may take a number, in a database where a discard wastes
+    /// none.
+    Takes,
+    /// The request may read a last value.
     #[default]
     MayRead,
 }
@@ -69,8 +71,8 @@ impl SequenceUse {
             Self::Ignores | Self::MayBeAsked if tables.is_some_and(takes_no_number) => {
                 Self::Ignores
             }
-            used if has_cached_sequence => used,
-            _ => Self::MayRead,
+            Self::Ignores | Self::MayBeAsked if !has_cached_sequence => Self::Takes,
+            used => used,
         }
     }
 
@@ -102,7 +104,7 @@ impl SequenceUse {
 mod tests {
     use quorumsql_wire::sql::{ScanOptions, scan_pgsql};
 
-    use super::SequenceUse::{Ignores, MayBeAsked, MayRead};
+    use super::SequenceUse::{Ignores, MayBeAsked, MayRead, Takes};
     use super::*;
 
     #[test]
@@ -111,10 +113,10 @@ mod tests {
         for (sql, expected) in [
             ("INSERT INTO history VALUES (1)", Ignores),
             ("BEGIN", Ignores),
-            ("INSERT INTO orders VALUES (1) RETURNING id", MayRead),
-            ("INSERT INTO orders TABLE history", MayRead),
-            ("INSERT INTO newer VALUES (1)", MayRead),
-            ("INSERT INTO history VALUES (nextval('s'))", MayRead),
+            ("INSERT INTO orders VALUES (1) RETURNING id", Takes),
+            ("INSERT INTO orders TABLE history", Takes),
+            ("INSERT INTO newer VALUES (1)", Takes),
+            ("INSERT INTO history VALUES (nextval('s'))", Takes),
             ("INSERT INTO history VALUES (lastval())", MayRead),
         ] {
             let mut facts = StatementFacts::new();
