@@ -159,6 +159,7 @@ async fn the_catalogs_of_busy_users_share_their_polls() {
         client.query_drop(READ).await.unwrap();
         clients.push(client);
     }
+    await_first_verdicts(&node.plane, Protocol::Mysql).await;
     restart_log(&server);
     keep_busy(async || {
         for client in &mut clients {

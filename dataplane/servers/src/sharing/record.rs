@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
@@ -56,8 +56,26 @@ pub(super) struct Record {
     pub(super) has_write: bool,
     /// The session has dropped or replaced code behind such a statement, so no read may show what ran.
     has_removed_code: bool,
-    /// The verdict takes no effect before this time, because the session may ask for its last id.
-    pub(super) kept_until: Option<Instant>,
+    pub(super) grace: Grace,
+}
+
+/// The time for which a verdict leaves the connection to a session that may ask for its last id. It
+/// counts from the verdict, because the read may have kept the worker from the session's question.
+#[derive(Clone, Copy)]
+pub(super) enum Grace {
+    None,
+    For(Duration),
+    Until(Instant),
+}
+
+impl Grace {
+    /// Whether the connection is still kept. The first call begins the time.
+    pub(super) fn lasts(&mut self, now: Instant) -> bool {
+        if let Self::For(limit) = *self {
+            *self = Self::Until(now + limit);
+        }
+        matches!(*self, Self::Until(end) if now < end)
+    }
 }
 
 /// The verdict on a [`Record`].
@@ -90,7 +108,7 @@ impl Record {
             has_call: false,
             has_write: false,
             has_removed_code: false,
-            kept_until: None,
+            grace: Grace::None,
         }
     }
 
@@ -202,9 +220,6 @@ impl Record {
 
     /// The verdict, if it has come, on a connection that was `born` in this generation.
     pub(super) fn verdict(&self, born: u64) -> Option<Outcome> {
-        if self.kept_until > Some(Instant::now()) {
-            return None;
-        }
         let state = self.database.state.lock();
         let catalog =
             &*(state.requests.cleared >= self.ticket).then(|| Arc::clone(&state.catalog))?;

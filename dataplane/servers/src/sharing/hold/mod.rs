@@ -344,11 +344,11 @@ impl<D: Dialect> Hold<D> {
         Some(connection.attach(request.holder))
     }
 
-    /// Keeps the connection in use from other clients for `limit` after its release, even if its verdict
-    /// comes sooner. Returns `false` if that connection waits for no verdict.
+    /// Keeps the connection in use from other clients for `limit` after its verdict.
+    /// Returns `false` if that connection waits for no verdict.
     #[inline]
     pub fn keep_for(&mut self, limit: Duration) -> bool {
-        self.with(|held| held.records.keep_until(Instant::now() + limit))
+        self.with(|held| held.records.keep_for(limit))
     }
 
     /// Releases the session's connection, or sets it aside if it has a record.

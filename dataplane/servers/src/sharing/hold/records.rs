@@ -9,13 +9,13 @@
 //! ```
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_observe::stats::CloseReason;
 
 use crate::sharing::View;
 use crate::sharing::object::Risk;
-use crate::sharing::record::{Finding, Outcome, Record};
+use crate::sharing::record::{Finding, Grace, Outcome, Record};
 
 /// What the transitions need of a server connection.
 pub(super) trait Connection: Sized {
@@ -92,13 +92,12 @@ impl<C: Connection> Records<C> {
         &mut self.entries[at].0
     }
 
-    /// Keeps the connection in use aside until `end`, whenever its verdict comes. Returns `false` if
-    /// that connection has no record.
-    pub(super) fn keep_until(&mut self, end: Instant) -> bool {
+    /// Gives the connection in use a [`Grace`]. Returns `false` if that connection has no record.
+    pub(super) fn keep_for(&mut self, limit: Duration) -> bool {
         let mut entries = self.entries.iter_mut();
         let in_use = entries.find(|(_, state)| matches!(state, State::InUse));
         in_use
-            .map(|(record, _)| record.kept_until = Some(end))
+            .map(|(record, _)| record.grace = Grace::For(limit))
             .is_some()
     }
 
@@ -136,7 +135,7 @@ impl<C: Connection> Records<C> {
             return None;
         };
         self.take_in_use();
-        record.kept_until = None;
+        record.grace = Grace::None;
         self.entries.push((record, State::InUse));
         Some(connection)
     }
@@ -191,13 +190,14 @@ impl<C: Connection> Records<C> {
         }
     }
 
-    fn resolve_aside(&mut self, record: Record, mut aside: Aside<C>) {
+    fn resolve_aside(&mut self, mut record: Record, mut aside: Aside<C>) {
         if let Some(reason) = C::must_close(&mut aside, &record) {
             aside.connection.end(End::Close(reason));
             return self.resolve_gone(record);
         }
         match record.verdict(aside.connection.born()) {
             None => self.set_aside(record, aside),
+            Some(_) if record.grace.lasts(Instant::now()) => self.set_aside(record, aside),
             Some(Outcome::Found(finding)) if aside.may_pin => {
                 let state = State::Suspected(aside.connection, finding);
                 self.entries.push((record, state));

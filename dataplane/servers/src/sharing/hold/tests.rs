@@ -129,10 +129,10 @@ fn a_connection_stays_aside_until_a_harmless_verdict_shares_it() {
 #[test]
 fn a_verdict_does_not_take_the_connection_from_a_session_that_may_ask_for_its_id() {
     let mut session = Session::new();
-    let end = Instant::now() + std::time::Duration::from_secs(600);
-    assert!(!session.records.keep_until(end));
+    let limit = std::time::Duration::from_secs(600);
+    assert!(!session.records.keep_for(limit));
     session.run(CALL);
-    assert!(session.records.keep_until(end));
+    assert!(session.records.keep_for(limit));
     let socket = session.run_and_release(CALL, true);
     session.verdict(HARMLESS);
     assert_eq!(socket.end.get(), None);
