@@ -492,7 +492,7 @@ impl Catalog {
             all = all.with(&reached().effects);
         }
         all.needs_reset |= self.source == CatalogSource::NotGranted;
-        if all.suspects.has_dynamic_sql() {
+        if all.suspects.has(&Suspect::Anything) {
             self.add_composed_calls(schema, &mut all);
         }
         all
@@ -501,14 +501,10 @@ impl Catalog {
     /// Adds what the functions of `schema` may leave to the effects of dynamic SQL.
     #[cold]
     fn add_composed_calls(&self, schema: &str, all: &mut CodeEffects) {
-        let runs_anything = all.suspects.has(&Suspect::Anything);
         let Some(known) = self.schemas.get(&*schema_key(schema)) else {
             return;
         };
-        // PostgreSQL, whose schema has no name here, shows a call in a composed write as `Anything`.
-        if runs_anything || !schema.is_empty() {
-            all.suspects.join(&known.callable);
-        }
+        all.suspects.join(&known.callable);
         if known.has_unnamed_setting && all.suspects.has(&Suspect::ComposedCall) {
             all.keeps_implicitly.get_or_insert(Lifelong::Setting);
         }

@@ -133,7 +133,7 @@ impl Reach {
         let refreshes = |keys: &[NameKey]| keys.contains(&NameKey::of(b"refresh"));
         let runs = if code.writes && code.names.keys().is_some_and(refreshes) {
             Runs::OnDdl
-        } else if code.writes || code.is_dynamic() {
+        } else if code.writes || code.suspects.has_dynamic_sql() {
             Runs::OnWrite
         } else {
             Runs::Always

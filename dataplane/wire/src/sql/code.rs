@@ -5,16 +5,11 @@
 
 use std::ops::Range;
 
-use super::keyword::is_among;
 use super::token::Token;
 use super::{Lifelong, Names, Suspect, Suspects};
 
 /// The most tokens that are searched for the ends of a call or statement.
 const REACH: usize = 2000;
-
-/// The first words of a composed text that is a query, a write or DDL.
-const COMPOSED_VERBS: &str = "alter analyze comment create delete drop grant insert lock merge \
-    refresh reindex rename replace revoke select table truncate update with";
 
 /// The effects of a body itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -72,12 +67,6 @@ impl Code {
         if self.keeps.is_none() || reason == Lifelong::Library {
             self.keeps = Some(reason);
         }
-    }
-
-    /// Whether the code runs a text that its literals show only in part.
-    #[must_use]
-    pub fn is_dynamic(&self) -> bool {
-        self.suspects.has_dynamic_sql()
     }
 
     /// Whether a session that runs this code may be pinned, or must follow what the code does.
@@ -140,7 +129,7 @@ pub(super) fn lower(name: &[u8]) -> Box<str> {
 pub(super) struct Word<'a> {
     token: Token<'a>,
     text: &'a [u8],
-    /// The name in lower case, if the token is a word, a quoted name or a user variable.
+    /// The name in lower case, if the token is a word or a quoted name.
     name: Box<str>,
 }
 
@@ -156,7 +145,6 @@ impl<'a> Word<'a> {
             let name = match token {
                 Token::End => return words,
                 Token::Word(_, name) | Token::Quoted(name) => lower(name),
-                Token::UserVariable => lower(&body[span.clone()]),
                 _ => Box::default(),
             };
             let text = &body[span];
@@ -242,48 +230,11 @@ impl<'w> Cursor<'w> {
         self.token(offset) == Token::Symbol(symbol)
     }
 
-    /// PostgreSQL: whether a statement begins at this word.
+    /// Whether a statement begins at this word.
     pub(super) fn begins_statement(self) -> bool {
         let follows_end = self.is(-1, b';')
             || matches!(self.word(-1), "begin" | "then" | "else" | "loop" | "atomic");
         let is_assigned = self.is(1, b':') || self.is(1, b'=') || self.is(1, b'.');
         follows_end && !is_assigned
-    }
-
-    /// PostgreSQL: whether the expression here yields a query, a write or DDL. A variable does if each of its
-    /// assignments does, or appends to it.
-    pub(super) fn is_composed_statement(self) -> bool {
-        let first = self.first_operand();
-        let variable = first.get(0).map_or("", |word| &word.name);
-        // The limit bounds the work for a body that has little else than EXECUTEs.
-        if variable.is_empty() || self.words.len() > 5 * REACH {
-            return first.begins_with_verb();
-        }
-        let is_variable = |here: &Self| here.get(0).is_some_and(|word| *word.name == *variable);
-        let mut operands = Self::all(self.words)
-            .filter(is_variable)
-            .filter_map(|here| Some(here.assigned_value()?.first_operand()))
-            .filter(|operand| !is_variable(operand) && operand.word(0) != "null")
-            .peekable();
-        operands.peek().is_some() && operands.all(Self::begins_with_verb)
-    }
-
-    fn begins_with_verb(self) -> bool {
-        let text = self.string(0).unwrap_or_default();
-        let mut words = text.trim_ascii_start().split(u8::is_ascii_whitespace);
-        (words.next()).is_some_and(|verb| is_among(verb, COMPOSED_VERBS))
-    }
-
-    /// The start of the value, if the variable here is assigned one.
-    fn assigned_value(self) -> Option<Self> {
-        // A declaration has a type before its value.
-        let after_type = self.after(if self.name(1).is_some() { 2 } else { 1 });
-        let operator = after_type.skip(|here| here.is(0, b':'));
-        (operator.is(0, b'=') || operator.word(0) == "default").then(|| operator.after(1))
-    }
-
-    /// The token that gives the text of the expression here its beginning.
-    fn first_operand(self) -> Self {
-        self.skip(|here| here.is(0, b'(') || matches!(here.word(0), "format" | "concat"))
     }
 }

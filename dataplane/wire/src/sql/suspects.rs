@@ -33,8 +33,7 @@ pub enum Suspect {
     },
     /// MySQL: a lock of `GET_LOCK()`, as an SQL string.
     Lock(Box<str>),
-    /// A statement that is composed at run time, and needs no question. PostgreSQL: all its computed
-    /// parts are quoted.
+    /// PostgreSQL: a composed statement that needs no question, because its computed parts are quoted.
     Composed,
     /// PostgreSQL: a new object, which is temporary if `search_path` or a composed name says so.
     Created,

@@ -5,11 +5,11 @@
 //! moved. That counter alone proves no change: any user can move it with a statement that fails.
 //! Passwords are left out, as on PostgreSQL, so that the pool carries clients through a rotation.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
 use quorumsql_wire::sql::setting_literal;
 
+use super::queries::hash;
 use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows, unless_refused};
 
 /// The counters of statements that change accounts, and also what the catalog's accounts see.
@@ -189,10 +189,6 @@ fn defaults_query(variables: &Rows) -> String {
     let names = names.map(String::as_str).filter(is_inherited);
     let values: Vec<_> = names.map(|name| format!(", @@global.{name}")).collect();
     format!("SELECT CRC32(CONCAT_WS(',', ''{}))", values.concat())
-}
-
-fn hash(value: &impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 #[cfg(test)]

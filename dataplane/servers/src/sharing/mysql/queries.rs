@@ -224,6 +224,6 @@ pub(super) fn hash_rows(rows: &Rows) -> u64 {
     rows.iter().map(hash).fold(0, u64::wrapping_add)
 }
 
-fn hash(value: &impl Hash) -> u64 {
+pub(super) fn hash(value: &impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }

@@ -260,11 +260,7 @@ impl Reader {
             }
             "signal" | "resignal" => self.clause = Clause::Columns,
             "select" => self.counts = true,
-            "set"
-                if self.clause != Clause::Columns
-                    && !matches!(before, "character" | "char")
-                    && !here.is(1, b'(') =>
-            {
+            "set" if self.clause != Clause::Columns && !plain::names_type(here) => {
                 self.clause = Clause::Set;
             }
             "declare" => self.clause = Clause::Declare,

@@ -80,7 +80,7 @@ impl Lead {
 }
 
 /// Whether the SET at `here` is that of `CHARACTER SET` or of the type `SET('a', 'b')`.
-fn names_type(here: Cursor<'_>) -> bool {
+pub(super) fn names_type(here: Cursor<'_>) -> bool {
     matches!(here.word(-1), "character" | "char") || here.is(1, b'(')
 }
 

@@ -51,7 +51,8 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut parts = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
     code.hides_warnings |= parts.any(is_level);
     code.names = super::names::of_body(body);
-    if code.is_dynamic() || Cursor::all(&words).any(|here| composed::insert(here).is_some()) {
+    let inserts = |here| composed::insert(here).is_some();
+    if code.suspects.has_dynamic_sql() || Cursor::all(&words).any(inserts) {
         code.names.open();
     }
     // A computed name may be `pg_prepared_statements`.
@@ -150,7 +151,7 @@ fn read<'b>(body: &'b [u8], source: Source, code: &mut Code) -> Vec<Word<'b>> {
             keyword(here, source, code);
         }
     }
-    if source == Source::Body && code.is_dynamic() {
+    if source == Source::Body && code.suspects.has_dynamic_sql() {
         (code.writes, code.sets_locally) = (true, true);
         let texts = composed::texts(&words);
         let has_clauses = texts.iter().any(|text| composed::lacks_set_clause(text));
@@ -348,7 +349,7 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         }
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
             Some(text) => drop(read(text, Source::Literals, code)),
-            None if here.after(1).is_composed_statement() && quotes_all_operands(here.after(1)) => {
+            None if composed::is_quoted_statement(here.after(1)) => {
                 code.suspects.add(Suspect::Composed)
             }
             None => code.suspects.add(Suspect::Anything),
@@ -366,32 +367,8 @@ fn is_dropped_at_commit(here: Cursor<'_>) -> bool {
     statement.any(|here| [0, 1, 2].map(|offset| here.word(offset)) == ["on", "commit", "drop"])
 }
 
-/// Whether the expression at `operand` joins only literals, quoted names and quoted values. Any other
-/// part may be an expression that takes a lock or changes a setting.
-pub(super) fn quotes_all_operands(mut operand: Cursor<'_>) -> bool {
-    loop {
-        let is_quoted = match operand.word(0) {
-            "quote_ident" | "quote_literal" | "quote_nullable" => true,
-            "format" => operand.is(3, b',') && operand.string(2).is_some_and(quotes_all_arguments),
-            _ => false,
-        };
-        let last = if is_quoted && operand.is(1, b'(') {
-            closing(operand.after(1))
-        } else {
-            operand.string(0).map(|_| operand)
-        };
-        let Some(last) = last else {
-            return false;
-        };
-        if !(last.is(1, b'|') && last.is(2, b'|')) {
-            return last.is(1, b';') || matches!(last.word(1), "using" | "into" | "loop");
-        }
-        operand = last.after(3);
-    }
-}
-
 /// Whether `format()` fills only names and values into this `text`.
-fn quotes_all_arguments(text: &[u8]) -> bool {
+pub(super) fn quotes_all_arguments(text: &[u8]) -> bool {
     let mut parts = text.split(|byte| *byte == b'%').skip(1);
     parts.all(|part| matches!(part.first(), Some(b'I' | b'L')))
 }

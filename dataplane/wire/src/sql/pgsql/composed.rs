@@ -1,15 +1,19 @@
 //! The texts that a PL/pgSQL body may compose for EXECUTE, as far as its literals show them.
 
-use super::code::{closing, quotes_all_operands};
+use super::code::{closing, quotes_all_arguments};
 use super::lexer::Lexer;
 use super::plain;
 use crate::sql::code::{Cursor, Word};
+use crate::sql::keyword::is_among;
 use crate::sql::token::Token;
 
 /// Stands in a text for an operand that is not a literal. The lexer reads it as a parameter.
 const OPERAND: &[u8] = b" $0 ";
 /// Stands in a text for a quoted name or value.
 const QUOTED_NAME: &str = "__qsql_name";
+/// The first words of a text that is a query, a write or DDL.
+const VERBS: &str = "alter analyze comment create delete drop grant insert lock merge refresh \
+    reindex rename replace revoke select table truncate update with";
 
 /// Joins the literals that `||` connects, and returns each result. The messages of RAISE are
 /// left out.
@@ -56,10 +60,10 @@ pub(super) fn texts(words: &[Word<'_>]) -> Vec<Vec<u8>> {
 /// The text of the EXECUTE at `here`, if that is an INSERT of plain words whose only computed part is
 /// the quoted name of its table. That is the usual trigger for audits or partitions.
 pub(super) fn insert(here: Cursor<'_>) -> Option<Vec<u8>> {
-    if here.word(0) != "execute" || !quotes_all_operands(here.after(1)) {
+    if here.word(0) != "execute" {
         return None;
     }
-    let text = join_operands(here.after(1))?;
+    let text = join_quoted(here.after(1))?;
     let mut lexer = Lexer::new(&text, false);
     let words = Word::all(&text, || lexer.next_with_span());
     let start = Cursor::all(&words).next()?;
@@ -87,23 +91,40 @@ fn has_placeholder(text: &[u8]) -> bool {
             .any(|it| it == QUOTED_NAME.as_bytes())
 }
 
-/// Joins the operands of an expression that [`quotes_all_operands`], with [`QUOTED_NAME`] for each
-/// call of a function that quotes.
-fn join_operands(mut operand: Cursor<'_>) -> Option<Vec<u8>> {
+/// Whether the expression at `first` yields a query, a write or DDL, and quotes all computed parts.
+pub(super) fn is_quoted_statement(first: Cursor<'_>) -> bool {
+    let literal = first.string(if first.word(0) == "format" { 2 } else { 0 });
+    let text = literal.unwrap_or_default().trim_ascii_start();
+    let verb = text.split(u8::is_ascii_whitespace).next();
+    verb.is_some_and(|verb| is_among(verb, VERBS)) && join_quoted(first).is_some()
+}
+
+/// Joins the expression at `operand`, with [`QUOTED_NAME`] for each call of a function that quotes.
+/// `None` unless it has only literals, quoted names and quoted values: any other part may be an
+/// expression that takes a lock or changes a setting.
+fn join_quoted(mut operand: Cursor<'_>) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     loop {
-        let literal = operand.after(if operand.word(0) == "format" { 2 } else { 0 });
-        match literal.string(0) {
-            Some(inside) => unquote(literal.text()[0], inside, &mut text),
-            None => text.extend_from_slice(QUOTED_NAME.as_bytes()),
-        }
-        let last = if operand.is(1, b'(') {
-            closing(operand.after(1))?
-        } else {
-            operand
+        let is_call = operand.is(1, b'(');
+        let last = match operand.word(0) {
+            "quote_ident" | "quote_literal" | "quote_nullable" if is_call => {
+                text.extend_from_slice(QUOTED_NAME.as_bytes());
+                closing(operand.after(1))?
+            }
+            "format" if is_call && operand.is(3, b',') => {
+                let inside = operand.string(2).filter(|it| quotes_all_arguments(it))?;
+                unquote(operand.after(2).text()[0], inside, &mut text);
+                closing(operand.after(1))?
+            }
+            _ => {
+                let inside = operand.string(0)?;
+                unquote(operand.text()[0], inside, &mut text);
+                operand
+            }
         };
-        if !last.is(1, b'|') {
-            return Some(text);
+        if !(last.is(1, b'|') && last.is(2, b'|')) {
+            let is_whole = last.is(1, b';') || matches!(last.word(1), "using" | "into" | "loop");
+            return is_whole.then_some(text);
         }
         operand = last.after(3);
     }
