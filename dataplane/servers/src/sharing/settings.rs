@@ -14,6 +14,8 @@ use super::View;
 
 /// The most settings that are learned from the statements of one database.
 const MAX_LEARNED: usize = 256;
+/// The most of those places that are given to guesses, which may be a client's ordinary data.
+const MAX_GUESSED: usize = MAX_LEARNED / 2;
 /// The most bytes of a learned name.
 const MAX_NAME: usize = 128;
 /// The beginnings of the settings of common extensions. A server lists those itself.
@@ -39,14 +41,14 @@ pub struct Asked(NonZeroU32);
 pub(super) struct ReadSettings(RwLock<HashMap<Box<str>, u32>>);
 
 impl ReadSettings {
-    /// Learns `name`, and returns its place; `None` if there is no room.
-    fn learn(&self, name: &str) -> Option<u32> {
+    /// Learns `name`, and returns its place; `None` if `limit` places are taken.
+    fn learn(&self, name: &str, limit: usize) -> Option<u32> {
         if let Some(place) = self.0.read().get(name) {
             return Some(*place);
         }
         let mut all = self.0.write();
         let next = || LEARNED.fetch_add(1, Ordering::Relaxed) + 1;
-        (all.len() < MAX_LEARNED && name.len() <= MAX_NAME)
+        (all.len() < limit && name.len() <= MAX_NAME)
             .then(|| *all.entry(name.into()).or_insert_with(next))
     }
 }
@@ -69,14 +71,48 @@ impl View {
         all.cloned().collect()
     }
 
+    /// Notes that an argument of dynamic SQL seems to set `name`.
+    pub fn guess_setting(&self, name: &str) {
+        if !self.knows_setting(name) {
+            (self.database.borrow().read_settings).learn(name, MAX_GUESSED);
+        }
+    }
+
+    fn knows_setting(&self, name: &str) -> bool {
+        OF_EXTENSIONS.iter().any(|start| name.starts_with(start))
+            || self.catalog().settings.contains(name)
+    }
+
     /// Notes that a statement reads the setting `name`. Returns whether a question at the moment
     /// `asked` has left that setting out.
     pub fn note_read_setting(&self, name: &str, asked: Option<Asked>) -> bool {
-        let is_of_extension = OF_EXTENSIONS.iter().any(|start| name.starts_with(start));
-        if is_of_extension || self.catalog().settings.contains(name) {
+        if self.knows_setting(name) {
             return false;
         }
-        let place = self.database.borrow().read_settings.learn(name);
+        let place = (self.database.borrow().read_settings).learn(name, MAX_LEARNED);
         asked.is_some_and(|Asked(next)| place.is_none_or(|place| place >= next.get()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_config::{HostgroupId, Protocol};
+
+    use super::*;
+    use crate::sharing::{Databases, Key};
+
+    #[test]
+    fn guesses_leave_room_for_the_settings_that_statements_read() {
+        let key = Key {
+            protocol: Protocol::Pgsql,
+            hostgroup: HostgroupId(1),
+            scope: "shop".into(),
+        };
+        let view = View::new(&Databases::default(), &key);
+        for number in 0..10 * MAX_LEARNED {
+            view.guess_setting(&format!("report{number}.csv"));
+        }
+        view.note_read_setting("app.tenant", None);
+        assert!(!view.note_read_setting("app.tenant", Some(Asked::now())));
     }
 }

@@ -106,7 +106,7 @@ pub(crate) fn learn_settings(
 ) {
     if let Some(view) = core.view(side, request.route.hostgroup()) {
         for name in settings_in(input) {
-            view.note_read_setting(&name, None);
+            view.guess_setting(&name);
         }
     }
 }
@@ -151,7 +151,9 @@ fn settings_in(input: &[u8]) -> impl Iterator<Item = String> {
     // The last byte of a value's length may look like a letter before the value.
     let sets = |word: &[u8]| {
         let word = word.to_ascii_lowercase();
-        word.ends_with(b"set") || word == b"session" || word == b"set_config"
+        matches!(&word[..], b"set" | [_, b's', b'e', b't'])
+            || word == b"session"
+            || word == b"set_config"
     };
     (words.clone().zip(words.skip(1)))
         .filter(move |(verb, name)| name.contains(&b'.') && sets(verb))
