@@ -400,6 +400,7 @@ fn clients_go_on_while_the_read_of_the_catalog_hangs() {
     block_on(async {
         step!(a_trigger_gets_the_id_of_its_own_client(server.port).await);
         step!(a_verdict_that_comes_during_a_call_counts_for_it(server.port).await);
+        step!(a_failed_statement_keeps_its_lock(server.port).await);
         step!(a_locked_account_gets_no_pooled_connection(server.port).await);
     });
     step!(only_the_verdict_ends_a_session_whose_connection_is_gone(
@@ -476,6 +477,20 @@ async fn a_verdict_that_comes_during_a_call_counts_for_it(server: u16) {
     assert_eq!(text(&mut other, READ).await, "none");
     assert_eq!(text(&mut caller, READ).await, "mine");
     run(&mut admin, &["DROP PROCEDURE passes"]).await;
+}
+
+async fn a_failed_statement_keeps_its_lock(server: u16) {
+    const FAILS: &str = "SELECT GET_LOCK('job', 0) + (SELECT seq FROM seq_1_to_2)";
+    let blocker = block_reads(server).await;
+    let proxy = Setup::pool(server, 2).start();
+    let mut owner = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    let mut other = Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    assert_eq!(error(&mut owner, FAILS).await, 1242);
+    close(blocker).await;
+    proxy.await_schema().await;
+    assert_eq!(text(&mut other, "SELECT IS_FREE_LOCK('job')").await, "0");
+    assert_eq!(text(&mut owner, "SELECT RELEASE_LOCK('job')").await, "1");
+    assert_eq!(proxy.plane.pins(Protocol::Mysql)[0].sessions, 0);
 }
 
 async fn a_locked_account_gets_no_pooled_connection(server: u16) {

@@ -15,6 +15,7 @@ use quorumsql_config::{
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use crate::fixtures::{await_first_verdicts, first_state, local_address, mysql_login, plain_user};
 
@@ -169,6 +170,18 @@ impl Proxy {
         let client = Conn::new(self.login_options(name, password)).await?;
         await_first_verdicts(&self.plane, Protocol::Mysql).await;
         Ok(client)
+    }
+
+    /// Waits for the verdict on the schema `demo`. Until then, any read of a table may write.
+    pub(crate) async fn await_schema(&self) {
+        let mut client = self.client().await;
+        eventually("the verdict on demo", PATIENCE, async || {
+            run(&mut client, &["DO 1"]).await;
+            let rows = self.plane.sharing(Protocol::Mysql);
+            rows.iter().any(|row| row.database == "demo")
+        })
+        .await;
+        client.disconnect().await.expect("the client leaves");
     }
 
     /// How to log in.

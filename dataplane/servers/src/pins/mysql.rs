@@ -385,7 +385,7 @@ impl ConnectionAffinity {
     /// afterwards.
     ///
     /// A failed statement leaves nothing that its client can rely on, unless the text had several
-    /// statements.
+    /// statements. A named lock outlasts the error, so the server is asked for it.
     pub fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
         let pins = &mut self.pins;
@@ -399,6 +399,7 @@ impl ConnectionAffinity {
             sent.is_opaque() && !matches!(class, StatementClass::Read | StatementClass::Write);
         pins.add_if(Pin::RoutineCounts, is_call);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
+            pins.add_if(Pin::NamedLock, effects.contains(Effects::LOCK));
             // The trigger that the rule exists for may have run before the error.
             return pins.add_if(Pin::Rule, sent.multiplex == Some(Multiplex::Pin));
         }
@@ -549,11 +550,11 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_leaves_nothing() {
+    fn what_fails_leaves_nothing_but_a_lock() {
         for (sql, is_kept) in [
             ("SET @a = 1 + 0", false),
             ("SET TRANSACTION READ ONLY", false),
-            ("SELECT GET_LOCK('a', 1)", false),
+            ("SELECT GET_LOCK('a', 1)", true),
             ("SET @a = 1 + 0; SELECT nonsense", true),
         ] {
             let mut affinity = ConnectionAffinity::default();
