@@ -160,16 +160,20 @@ async fn the_catalogs_of_busy_users_share_their_polls() {
         clients.push(client);
     }
     await_first_verdicts(&node.plane, Protocol::Mysql).await;
-    restart_log(&server);
-    keep_busy(async || {
-        for client in &mut clients {
-            client.query_drop(WRITE).await.unwrap();
-        }
+    // A poll that a busy machine delays vouches for no other catalog.
+    eventually("fewer logins than users", PATIENCE, async || {
+        restart_log(&server);
+        keep_busy(async || {
+            for client in &mut clients {
+                client.query_drop(WRITE).await.unwrap();
+            }
+        })
+        .await;
+        let logins = logins(&server, "monitor");
+        println!("{} users: {logins} logins", users.len());
+        logins < users.len()
     })
     .await;
-    let logins = logins(&server, "monitor");
-    println!("{} users: {logins} logins", users.len());
-    assert!(logins < users.len());
 
     let _created = server.root(
         "CREATE TRIGGER t0.remembers BEFORE INSERT ON t0.orders FOR EACH ROW SET @last = NEW.note",

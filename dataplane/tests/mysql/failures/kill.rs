@@ -99,6 +99,7 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
     let mut reader = Client::log_in(proxy.port, PLAIN);
+    block_on(proxy.await_schema());
     reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
     while !is_blocked_writing(&server) {}
     switch(&proxy, ServerStatus::OfflineHard);
