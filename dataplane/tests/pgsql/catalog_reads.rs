@@ -172,6 +172,26 @@ async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_cl
 }
 
 #[test]
+async fn code_that_is_dropped_before_it_is_read_leaves_nothing_to_later_clients() {
+    let server = start();
+    let plane = Setup::writer(&server, 2).start();
+    let (author, writer) = tokio::join!(plane.client(), plane.client());
+    for removal in ["DROP TRIGGER remembers ON docs", "DROP TABLE docs"] {
+        let blocker = block_reads(&server, "demo").await;
+        run(&author, TRIGGER).await;
+        run(&writer, "INSERT INTO docs VALUES ('mine')").await;
+        run(&author, removal).await;
+        drop(blocker);
+        plane.await_used(0, "the verdict").await;
+        let others = join_all((0..2).map(|_| plane.client())).await;
+        for other in &others {
+            run(other, "BEGIN").await;
+            assert_eq!(one(other, LAST).await, "NULL", "{removal}");
+        }
+    }
+}
+
+#[test]
 async fn without_a_current_verdict_no_state_passes_to_another_client() {
     let server = start();
     directly(&server, TRIGGER);
@@ -275,10 +295,13 @@ async fn the_first_read_fails(server: &Postgres) {
     run(&caller, "DO $$ BEGIN EXECUTE 'SELECT ' || 1; END $$").await;
     assert_eq!(one(&other, LAST).await, "NULL");
     assert_eq!(row(&plane).verdict, "never read");
-    let unread = plane.plane.unread_catalogs();
-    assert!(unread[0].cause.contains("lock timeout"), "{unread:?}");
     eventually("all are held, and none is pinned", POLLING, async || {
         equal((plane.used(), pinned(&plane)), (3, 0))
+    })
+    .await;
+    eventually("the cause", POLLING, async || {
+        let unread = plane.plane.unread_catalogs();
+        unread.iter().any(|it| it.cause.contains("lock timeout"))
     })
     .await;
 
@@ -392,7 +415,11 @@ async fn a_poll_hangs(server: &Postgres) {
     let mut leaver = plane.config();
     leaver.user("leaver");
     run(&connect(&leaver).await.unwrap(), "SELECT 1").await;
-    run(&writer, "SELECT 1").await;
+    eventually("the first verdict", PATIENCE, async || {
+        run(&writer, "SELECT 1").await;
+        equal(row(&plane).verdict, "shared")
+    })
+    .await;
     let _blocker = block_reads(server, "demo").await;
     directly(server, TRIGGER);
     // Only a verdict that is in use becomes outdated.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
-use quorumsql_wire::sql::{Definition, Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::Definition;
 use tokio::sync::{Notify, watch};
 
 use super::accounts::Failure;
@@ -17,7 +17,7 @@ use super::mysql::ddl::Ddl;
 use super::notice::{Change, Notice};
 use super::quota::Quota;
 use super::settings::ReadSettings;
-use super::state::{Freshness, ReaderPhase, State, Verdict};
+use super::state::{Freshness, ReaderPhase, State};
 use super::{SharingRow, UnreadCatalog};
 use crate::hashing::Hashing;
 
@@ -119,7 +119,8 @@ impl Database {
             state.problem,
             Some(Failure::Unreachable(_) | Failure::Denied(_))
         );
-        if is_explained || !state.reader.has_task() || state.verdict(now) == Verdict::Current {
+        let is_current = !state.catalog.is_never_read() && !state.is_outdated(now);
+        if is_explained || is_current || !state.reader.has_task() {
             return None;
         }
         Some(UnreadCatalog {
@@ -148,7 +149,7 @@ impl Database {
                 Protocol::Pgsql => self.key.scope.to_string(),
             },
             verdict: match catalog.verdict(key) {
-                _ if state.verdict(now) == Verdict::Outdated => "outdated",
+                _ if state.is_outdated(now) => "outdated",
                 "shared" if state.is_refused => "not verified",
                 verdict => verdict,
             },
@@ -243,23 +244,25 @@ impl Databases {
             Change::Pgsql {
                 database,
                 definition,
+                removes_code,
             } => {
                 let key = Key {
                     protocol: Protocol::Pgsql,
                     hostgroup: notice.hostgroup(),
                     scope: database.clone(),
                 };
-                self.note_pgsql_ddl(&key, definition);
+                self.note_pgsql_ddl(&key, definition, *removes_code);
             }
         }
     }
 
-    fn note_pgsql_ddl(&self, key: &Key, definition: &Definition) {
+    fn note_pgsql_ddl(&self, key: &Key, definition: &Definition, removes_code: bool) {
         let Some(database) = self.known(key) else {
             return;
         };
         let mut state = database.state.lock();
         database.ddl_count.fetch_add(1, Ordering::Release);
+        state.removals += u64::from(removes_code);
         state.tables = None;
         state.ddl.add(definition);
         state.last_ddl = Some(Instant::now());
@@ -339,27 +342,4 @@ impl Databases {
         });
         rows
     }
-}
-
-/// Whether a PostgreSQL statement may add or remove stored code, or a table that leads to code.
-#[inline]
-pub fn may_add_code(facts: &StatementFacts) -> bool {
-    match facts.class {
-        // The types of the new table's columns may lead to code.
-        _ if facts.selects_into => true,
-        // The digest text may end before the words that tell.
-        _ if facts.is_uncertain => facts.has_ddl,
-        StatementClass::Ddl | StatementClass::Other => has_words_of_code(facts),
-        _ => false,
-    }
-}
-
-#[cold]
-fn has_words_of_code(facts: &StatementFacts) -> bool {
-    const WORDS: [&str; 6] = ["create", "alter", "drop", "do", "grant", "revoke"];
-    let is_temporary = facts.statements == 1 && facts.effects.contains(Effects::TEMP_TABLE);
-    let is_known =
-        |word: &[u8]| (WORDS.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes()));
-    let mut text = (facts.digest_text).split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    !is_temporary && text.any(is_known)
 }

@@ -23,7 +23,7 @@
 //! a [`LifelongPin`].
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
-//! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
+//! (`state`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
 //! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer at once; it waits
 //! only as a read that would lose its replica or be refused as a write, or to drop MySQL code that its
 //! session has just run. Step 2 must wait for the verdict, because the question needs names:
@@ -70,6 +70,7 @@ mod survey;
 mod tests;
 mod verdicts;
 mod view;
+mod words;
 
 use std::time::Duration;
 
@@ -77,19 +78,19 @@ use quorumsql_config::HostgroupId;
 
 pub use accounts::ClientLogin;
 pub use catalog::{Catalog, CatalogSource, MissingName};
-pub use database::{Databases, Key, may_add_code};
+pub use database::{Databases, Key};
 pub use hold::Hold;
 pub use mysql::ddl::{composes_ddl, only_defines};
 pub use mysql::grants::Grants;
 pub use notice::Notice;
 pub use object::CodeEffects;
-pub use record::Finding;
-pub use record::{Answered, removes_code};
+pub use record::{Answered, Finding};
 pub use requests::{MAX_WAIT, REPLICA_WAIT};
 pub use sequences::SequenceUse;
 pub use settings::Asked;
 pub use survey::{CatalogSurvey, SurveyedCode};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, SchemaVersion, View};
+pub use words::{may_add_code, may_remove_code, removes_code};
 
 use crate::pins::PinRow;
 

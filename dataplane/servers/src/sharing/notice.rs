@@ -26,6 +26,8 @@ pub(super) enum Change {
     Pgsql {
         database: Box<str>,
         definition: Box<Definition>,
+        #[serde(default)]
+        removes_code: bool,
     },
 }
 
@@ -45,14 +47,20 @@ impl Notice {
         })
     }
 
-    /// The notice of a PostgreSQL transaction with DDL.
+    /// The notice of a PostgreSQL transaction with DDL, which perhaps `removes_code` that no node has read.
     #[must_use]
-    pub fn of_pgsql(writer: HostgroupId, database: &str, definition: &Definition) -> Self {
+    pub fn of_pgsql(
+        writer: HostgroupId,
+        database: &str,
+        definition: Definition,
+        removes_code: bool,
+    ) -> Self {
         Self {
             hostgroup: writer.0,
             change: Change::Pgsql {
                 database: database.into(),
-                definition: Box::new(definition.clone()),
+                definition: Box::new(definition),
+                removes_code,
             },
         }
     }
@@ -67,7 +75,7 @@ impl Notice {
         let json = serde_json::to_string(self).expect("a notice has no map");
         match &self.change {
             Change::Pgsql { database, .. } if json.len() > MAX_BYTES => {
-                Self::of_pgsql(self.hostgroup(), database, &Definition::unknown()).encode()
+                Self::of_pgsql(self.hostgroup(), database, Definition::unknown(), true).encode()
             }
             _ => json,
         }
@@ -107,7 +115,7 @@ mod tests {
         let sql = b"CREATE VIEW v AS SELECT f(); CREATE FUNCTION g() RETURNS int AS 'SELECT h()'";
         scan_pgsql(sql, &ScanOptions::PGSQL, &mut facts);
         let sent = facts.definition.unwrap();
-        let arrived = decoded_definition(&Notice::of_pgsql(WRITER, "shop", &sent));
+        let arrived = decoded_definition(&Notice::of_pgsql(WRITER, "shop", *sent.clone(), false));
         assert_eq!(arrived, *sent);
         assert!(Notice::decode("{}").is_err());
     }
@@ -116,7 +124,7 @@ mod tests {
     fn a_huge_notice_puts_everything_in_doubt() {
         let mut huge = Definition::default();
         huge.calls.insert("f".repeat(MAX_BYTES).into());
-        let arrived = decoded_definition(&Notice::of_pgsql(WRITER, "shop", &huge));
+        let arrived = decoded_definition(&Notice::of_pgsql(WRITER, "shop", huge, false));
         assert_eq!(arrived, Definition::unknown());
     }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
@@ -15,8 +15,11 @@ use super::database::Database;
 use super::mysql::ddl::only_defines;
 use super::requests::MAX_WAIT;
 use super::state::{MAX_AGE, State};
+use super::words::removes_code;
 use super::{Catalogs, CodeEffects, View};
 
+/// The logins that cost a server about as much as a read of its catalog.
+const LOGINS_PER_READ: u32 = 10;
 /// The most different statements of a record. A connection with more is closed.
 const MAX_STATEMENTS: usize = 256;
 
@@ -56,26 +59,10 @@ pub(super) struct Record {
     pub(super) has_write: bool,
     /// The session has dropped or replaced code behind such a statement, so no read may show what ran.
     has_removed_code: bool,
-    pub(super) grace: Grace,
-}
-
-/// The time for which a verdict leaves the connection to a session that may ask for its last id. It
-/// counts from the verdict, because the read may have kept the worker from the session's question.
-#[derive(Clone, Copy)]
-pub(super) enum Grace {
-    None,
-    For(Duration),
-    Until(Instant),
-}
-
-impl Grace {
-    /// Whether the connection is still kept. The first call begins the time.
-    pub(super) fn lasts(&mut self, now: Instant) -> bool {
-        if let Self::For(limit) = *self {
-            *self = Self::Until(now + limit);
-        }
-        matches!(*self, Self::Until(end) if now < end)
-    }
+    /// [`State::removals`] at the first statement that may have run code.
+    removals: Option<u64>,
+    /// Until then the session may ask for its last id, so no verdict takes the connection away.
+    pub(super) kept_until: Option<Instant>,
 }
 
 /// The verdict on a [`Record`].
@@ -108,7 +95,8 @@ impl Record {
             has_call: false,
             has_write: false,
             has_removed_code: false,
-            grace: Grace::None,
+            removals: None,
+            kept_until: None,
         }
     }
 
@@ -169,11 +157,24 @@ impl Record {
         self.catalog.is_read() && !self.catalog.may_hide_state()
     }
 
-    /// PostgreSQL: whether a command that drops, renames or copies the database may be waiting for the
-    /// connection. Such a command also holds up the reader's login, and fails after five seconds.
-    pub(super) fn may_block_database(&self, state: &State) -> bool {
+    /// Whether the connection of a client that has left goes without a verdict.
+    pub(super) fn forgoes_verdict(&self, state: &mut State) -> bool {
+        // Such a client is worth no read, unless many have left.
+        if state.is_put_off(Instant::now()) {
+            state.forgone += 1;
+            if state.forgone >= LOGINS_PER_READ {
+                self.database.need(state, self.ticket);
+            }
+            return true;
+        }
+        // A command that drops, renames or copies the database may be waiting for the connection. It
+        // also holds up the reader's login, and fails after five seconds.
         self.database.key.protocol == Protocol::Pgsql
             && (state.vacated >= Some(self.began) || self.began.elapsed() >= MAX_WAIT)
+    }
+
+    pub(super) fn is_kept(&self) -> bool {
+        self.kept_until.is_some_and(|end| Instant::now() < end)
     }
 
     pub(super) fn has_outlasted_verdict(&self) -> bool {
@@ -199,6 +200,12 @@ impl Record {
         self.has_call |=
             statement.effects.contains(Effects::CALLS_UNKNOWN) || !statement.suspects.is_empty();
         self.has_write |= statement.writes || self.has_call;
+        let is_lone_ddl = statement.class == StatementClass::Ddl && statement.statements == 1;
+        let uses_table = statement.writes || statement.names_table;
+        let may_run_code = self.has_call || uses_table && !is_lone_ddl;
+        if may_run_code && self.removals.is_none() {
+            self.removals = Some(self.database.state.lock().removals);
+        }
         let is_same = |recorded: &Recorded| {
             let known = &recorded.statement;
             *recorded.schema == *schema
@@ -225,6 +232,7 @@ impl Record {
             &*(state.requests.cleared >= self.ticket).then(|| Arc::clone(&state.catalog))?;
         // A stricter verdict may concern a statement from before the record began.
         let is_too_old = born < state.connections.oldest;
+        let has_seen_removal = self.removals.is_some_and(|count| count != state.removals);
         drop(state);
         let is_first = self.catalog.is_never_read();
         // The record lacks what ran outside its statements, such as a login trigger.
@@ -257,10 +265,12 @@ impl Record {
             found.suspects.add(Suspect::Anything);
             cause = cause.or(self.statements.first().map(|first| &first.statement));
         }
-        // MySQL: after further DDL, the verdict may have missed the code that has run. A routine that
-        // was dropped during the read looks unreadable until the next poll.
-        let is_overtaken = protocol == Protocol::Mysql
-            && self.database.ddl_count.load(Ordering::Acquire) != self.ddl_count;
+        // After further DDL, the verdict may have missed the code that has run.
+        let is_overtaken = match protocol {
+            Protocol::Mysql => self.database.ddl_count.load(Ordering::Acquire) != self.ddl_count,
+            Protocol::Pgsql => has_seen_removal && !std::ptr::eq(catalog, &*self.catalog),
+        };
+        // MySQL: a routine that was dropped during the read looks unreadable until the next poll.
         if is_overtaken && found.is_unreadable() && self.began.elapsed() < MAX_AGE {
             return None;
         }
@@ -280,16 +290,4 @@ impl Record {
             Protocol::Pgsql => facts.definition.is_some(),
         }
     }
-}
-
-/// Whether a statement drops or replaces a routine or a trigger.
-#[must_use]
-pub fn removes_code(facts: &StatementFacts) -> bool {
-    let has = |wanted: &[&str]| {
-        let mut words = facts.digest_text.split(u8::is_ascii_whitespace);
-        words.any(|word| (wanted.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes())))
-    };
-    facts.class == StatementClass::Ddl
-        && has(&["drop", "replace"])
-        && has(&["function", "procedure", "routine", "trigger"])
 }

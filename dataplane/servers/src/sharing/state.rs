@@ -55,6 +55,8 @@ pub(super) struct State {
     pub(super) ddl: UnreadDdl,
     /// PostgreSQL: the time of the last DDL, unless a statement may have run its code since.
     pub(super) last_ddl: Option<Instant>,
+    /// PostgreSQL: counts the DDL that may have removed code before a read has seen it.
+    pub(super) removals: u64,
     /// The connections that were given up since the last verdict, because its read was put off.
     pub(super) forgone: u32,
     /// PostgreSQL: the tables of the last poll, until the next DDL.
@@ -66,18 +68,6 @@ pub(super) struct State {
     pub(super) errand: Option<Errand>,
     pub(super) clients: Clients,
     pub(super) connections: Connections,
-}
-
-/// How far a database's catalog can be relied on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
-    /// A connection is cleaned before it passes to another client.
-    NeverRead,
-    /// The catalog decides which connections pass to another client.
-    Current,
-    /// The reader fails or hangs. The catalog still pins, but clears no connection once it is
-    /// older than [`MAX_AGE`].
-    Outdated,
 }
 
 /// The phase of a database's catalog reader.
@@ -135,14 +125,10 @@ pub(super) struct Clients {
 }
 
 impl State {
-    pub(super) fn verdict(&self, now: Instant) -> Verdict {
-        if self.catalog.is_never_read() {
-            Verdict::NeverRead
-        } else if self.has_lapsed || self.is_reader_late(now) {
-            Verdict::Outdated
-        } else {
-            Verdict::Current
-        }
+    /// Whether there is a catalog whose reader fails or hangs. It still pins, but clears no
+    /// connection once it is older than [`MAX_AGE`].
+    pub(super) fn is_outdated(&self, now: Instant) -> bool {
+        !self.catalog.is_never_read() && (self.has_lapsed || self.is_reader_late(now))
     }
 
     /// Why the verdict is missing, outdated or incomplete.
@@ -369,7 +355,7 @@ mod tests {
         assert!(state.requests.is_in_doubt() && state.note_use(now));
         assert!(!fail(&mut state, outage(), now));
         assert!(state.requests.is_in_doubt() && !state.note_use(now + MAX_AGE));
-        assert_eq!(state.verdict(now), Verdict::NeverRead);
+        assert!(state.catalog.is_never_read() && !state.is_outdated(now));
         assert_eq!(state.explanation(now).unwrap(), "connection refused");
         assert!(!state.requests.is_pending());
 
@@ -386,11 +372,11 @@ mod tests {
         for poll in 1..100 {
             assert!(fail(&mut state, outage(), now + poll * POLL_AGE));
         }
-        assert_eq!(state.verdict(now), Verdict::Current);
+        assert!(!state.is_outdated(now));
         for failure in [Failure::Full, Failure::Denied, Failure::Failed] {
             let mut state = verified_at(now);
             assert!(!fail(&mut state, failure(String::new()), now));
-            assert_eq!(state.verdict(now), Verdict::Outdated);
+            assert!(state.is_outdated(now));
             assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
         }
     }
@@ -427,6 +413,6 @@ mod tests {
         assert!(state.requests.outdated <= state.requests.cleared);
         let later = now + 2 * MAX_AGE;
         assert!(!state.note_use(later) && state.explanation(later).is_some());
-        assert_eq!(state.verdict(later), Verdict::Outdated);
+        assert!(state.is_outdated(later));
     }
 }

@@ -1,10 +1,13 @@
 //! The changes of a server's open transaction, which its end undoes or makes permanent.
 
+use quorumsql_config::HostgroupId;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::settings::{DATE_STYLE, Settings};
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{CodeEffects, may_add_code};
+use quorumsql_servers::sharing::{CodeEffects, Notice, may_add_code};
 use quorumsql_wire::sql::{Definition, Effects, SessionChange, StatementClass, Transaction};
+
+use super::session::PgsqlCore;
 
 use super::acquire::unread::MAX_UNREAD;
 use super::deferred::DeferredCommands;
@@ -151,6 +154,8 @@ pub(crate) struct ChangedSchema {
     may_have_changed: bool,
     /// The transaction's changes to stored code.
     ddl: Option<Box<Definition>>,
+    /// The transaction may have removed code that has run, and that the node has not read yet.
+    removes_code: bool,
     /// All of `ddl` was announced at its COMMIT.
     is_announced: bool,
     /// The transaction has changed the defaults of new sessions.
@@ -190,6 +195,22 @@ impl ChangedSchema {
             self.ddl.get_or_insert_default().merge(definition);
             self.is_announced = false;
         }
+    }
+
+    pub(crate) fn note_removal(&mut self) {
+        self.removes_code = true;
+        self.is_announced = false;
+    }
+
+    /// The notice for all nodes, if the transaction needs one.
+    #[inline]
+    pub(crate) fn notice(&self, core: &PgsqlCore, hostgroup: HostgroupId) -> Option<Notice> {
+        (self.ddl.is_some() || self.removes_code).then(|| {
+            let writer = core.ctx.config().pgsql.writer_of(hostgroup);
+            let definition = self.ddl().cloned().unwrap_or_default();
+            let database = &core.account.key.parts().database;
+            Notice::of_pgsql(writer, database, definition, self.removes_code)
+        })
     }
 
     pub(crate) fn note_new_functions(&mut self) {

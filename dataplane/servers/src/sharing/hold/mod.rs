@@ -25,9 +25,6 @@ use super::record::{Answered, Finding, Record};
 use super::{Catalogs, View, reader};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
-/// The logins that cost a server about as much as a read of its catalog.
-const LOGINS_PER_READ: u32 = 10;
-
 /// A session's connections that wait for a verdict. An empty hold costs one branch.
 pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
 
@@ -107,17 +104,9 @@ impl<D: Dialect> Aside<PooledConnection<D>> {
         if has_errand && D::PROTOCOL == Protocol::Pgsql && self.can_run_errands(record) {
             return state.errand.take().map(Need::Errand);
         }
-        // A client that has left is worth no read, unless many have.
-        if !has_session && !has_errand && state.is_put_off(Instant::now()) {
-            state.forgone += 1;
-            if state.forgone >= LOGINS_PER_READ {
-                record.database.need(&mut state, record.ticket);
-            }
+        if !has_session && !has_errand && record.forgoes_verdict(&mut state) {
             let is_cleaned = D::is_reset_as_new(connection);
             return Some(if is_cleaned { Need::Reset } else { Need::Close });
-        }
-        if !has_session && !has_errand && record.may_block_database(&state) {
-            return Some(Need::Close);
         }
         // Taking the connection can end its session, so a newcomer first waits for the verdict.
         if has_session && connection.must_be_given_up() {
@@ -344,7 +333,7 @@ impl<D: Dialect> Hold<D> {
         Some(connection.attach(request.holder))
     }
 
-    /// Keeps the connection in use from other clients for `limit` after its verdict.
+    /// Keeps the connection in use from other clients for `limit`, even if its verdict comes sooner.
     /// Returns `false` if that connection waits for no verdict.
     #[inline]
     pub fn keep_for(&mut self, limit: Duration) -> bool {

@@ -15,7 +15,7 @@ use quorumsql_observe::stats::CloseReason;
 
 use crate::sharing::View;
 use crate::sharing::object::Risk;
-use crate::sharing::record::{Finding, Grace, Outcome, Record};
+use crate::sharing::record::{Finding, Outcome, Record};
 
 /// What the transitions need of a server connection.
 pub(super) trait Connection: Sized {
@@ -92,12 +92,12 @@ impl<C: Connection> Records<C> {
         &mut self.entries[at].0
     }
 
-    /// Gives the connection in use a [`Grace`]. Returns `false` if that connection has no record.
+    /// See [`Hold::keep_for`](super::Hold::keep_for).
     pub(super) fn keep_for(&mut self, limit: Duration) -> bool {
         let mut entries = self.entries.iter_mut();
         let in_use = entries.find(|(_, state)| matches!(state, State::InUse));
         in_use
-            .map(|(record, _)| record.grace = Grace::For(limit))
+            .map(|(record, _)| record.kept_until = Some(Instant::now() + limit))
             .is_some()
     }
 
@@ -135,7 +135,7 @@ impl<C: Connection> Records<C> {
             return None;
         };
         self.take_in_use();
-        record.grace = Grace::None;
+        record.kept_until = None;
         self.entries.push((record, State::InUse));
         Some(connection)
     }
@@ -190,14 +190,14 @@ impl<C: Connection> Records<C> {
         }
     }
 
-    fn resolve_aside(&mut self, mut record: Record, mut aside: Aside<C>) {
+    fn resolve_aside(&mut self, record: Record, mut aside: Aside<C>) {
         if let Some(reason) = C::must_close(&mut aside, &record) {
             aside.connection.end(End::Close(reason));
             return self.resolve_gone(record);
         }
         match record.verdict(aside.connection.born()) {
             None => self.set_aside(record, aside),
-            Some(_) if record.grace.lasts(Instant::now()) => self.set_aside(record, aside),
+            Some(_) if record.is_kept() => self.set_aside(record, aside),
             Some(Outcome::Found(finding)) if aside.may_pin => {
                 let state = State::Suspected(aside.connection, finding);
                 self.entries.push((record, state));
@@ -246,7 +246,9 @@ impl<C: Connection> Records<C> {
         let is_awaited = |record: &Record, state: &State<C>| match state {
             State::Gone | State::Cleaning => true,
             // Under endless DDL, a busy caller would otherwise never let its connection go.
-            State::Aside(aside) => aside.connection.has_waiter() && record.has_outlasted_verdict(),
+            State::Aside(aside) => {
+                aside.connection.has_waiter() && record.has_outlasted_verdict() && !record.is_kept()
+            }
             State::InUse | State::Suspected(..) => false,
         };
         let mut entries = self.entries.iter();

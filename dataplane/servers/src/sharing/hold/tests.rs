@@ -134,8 +134,10 @@ fn a_verdict_does_not_take_the_connection_from_a_session_that_may_ask_for_its_id
     session.run(CALL);
     assert!(session.records.keep_for(limit));
     let socket = session.run_and_release(CALL, true);
+    socket.has_waiter.set(true);
     session.verdict(HARMLESS);
     assert_eq!(socket.end.get(), None);
+    assert!(!session.must_wait(), "the question would come too late");
     assert!(session.records.take_back(|_| true).is_some());
     let socket = session.run_and_release(CALL, true);
     session.verdict(HARMLESS);

@@ -9,6 +9,8 @@ use quorumsql_wire::sql::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::sharing::words::has_word;
+
 /// The words of statements that change code.
 const VERBS: [&str; 6] = ["alter", "create", "drop", "grant", "rename", "revoke"];
 /// The kinds of objects that are code.
@@ -115,10 +117,7 @@ pub fn only_defines(facts: &StatementFacts) -> bool {
 /// Whether the strings of a text, which a later EXECUTE may run, have the words of DDL.
 #[must_use]
 pub fn composes_ddl(sql: &[u8]) -> bool {
-    let has = |wanted: &[&str]| {
-        let mut words = sql.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-        words.any(|word| (wanted.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes())))
-    };
+    let has = |wanted: &[&str]| has_word(sql, wanted);
     has(&["rename"]) || has(&["alter", "create"]) && (has(&CODE) || has(&["default"]))
 }
 

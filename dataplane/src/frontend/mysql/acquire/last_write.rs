@@ -71,22 +71,21 @@ impl LastWrite {
     }
 
     /// Keeps a connection that could be released, for a question within `wait`. Returns any other
-    /// connection: a pin keeps it for at least a tick anyway.
+    /// connection: a hold keeps it as long, and a pin for at least a tick.
     pub(crate) fn await_question(
         &mut self,
-        core: &MysqlCore,
+        core: &mut MysqlCore,
         affinity: &mut ConnectionAffinity,
         mut server: PooledConnection<Mysql>,
         wait: Duration,
     ) -> Option<PooledConnection<Mysql>> {
-        // A hold keeps the connection anyway, and stored code's residue needs its owner's end.
+        // Stored code's residue needs its owner's end.
         let is_free = affinity.pins.is_empty()
             && affinity.count != SelectCount::Unreported
             && Mysql::evidence(&mut server).judge().is_ok()
-            && !core.hold.is_active()
             && !server.is_reserved()
             && !server.state.residue.exists();
-        if !is_free {
+        if core.hold.keep_for(wait) || !is_free {
             return Some(server);
         }
         affinity.tickets.retain(affinity.pins);

@@ -193,7 +193,7 @@ impl MysqlSession {
             )
         {
             let pinned =
-                (self.last_write).await_question(&self.core, affinity, running.server, wait);
+                (self.last_write).await_question(&mut self.core, affinity, running.server, wait);
             return pinned.map_or(Next::Wait, |server| self.keep_or_release(server));
         }
         if may_give_way(&self.state) && gives_way_after(&self.core, pins, &running) {

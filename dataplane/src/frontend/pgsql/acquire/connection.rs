@@ -31,10 +31,6 @@ const RESET_LIMIT: Duration = Duration::from_secs(5);
 /// `auto_increment_delay_multiplex_timeout_ms`.
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
 
-/// [`QUESTION_WAIT`] for a connection that waits for a verdict. The node is then busier: it reads the
-/// catalog, and replaces the connections of clients that have left.
-const HELD_WAIT: Duration = Duration::from_millis(250);
-
 impl Acquiring<'_> {
     /// Releases the connection if the server is idle and no pin is left. First queries the server
     /// if only the server knows whether a pin has ended, what value a setting has, or what stored
@@ -70,7 +66,8 @@ impl Acquiring<'_> {
         } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
             // Stored code's residue needs its owner's end.
             let is_plain = !server.conn.is_reserved() && !server.conn.state.residue.exists();
-            if server.request.awaits_question && !self.core.hold.keep_for(HELD_WAIT) && is_plain {
+            if server.request.awaits_question && !self.core.hold.keep_for(QUESTION_WAIT) && is_plain
+            {
                 return self.last_id.keep(server.conn.into_pooled(), QUESTION_WAIT);
             }
             self.core.release(server.conn.into_pooled());

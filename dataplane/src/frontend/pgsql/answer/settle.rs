@@ -15,7 +15,6 @@ use quorumsql_servers::backend::pgsql::prepared::{
 };
 use quorumsql_servers::pool::Owner;
 use quorumsql_servers::pool::pipelining::MAX_ROWS;
-use quorumsql_servers::sharing::Notice;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::Effects;
@@ -356,9 +355,7 @@ impl AttachedServer {
     /// Tells all nodes of the transaction's DDL, if it has any.
     #[inline]
     fn announce_ddl(&mut self, core: &PgsqlCore) {
-        if let Some(ddl) = self.transaction.schema.ddl() {
-            let writer = core.ctx.config().pgsql.writer_of(self.conn.hostgroup());
-            let notice = Notice::of_pgsql(writer, &core.account.key.parts().database, ddl);
+        if let Some(notice) = self.transaction.schema.notice(core, self.conn.hostgroup()) {
             self.delivery = core.ctx.announce(&notice);
         }
     }

@@ -11,7 +11,7 @@ use quorumsql_servers::backend::pgsql::pending::{OnSuccess, TextEffects};
 use quorumsql_servers::backend::pgsql::settings::changes_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects};
+use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, may_remove_code};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts};
 
@@ -116,11 +116,13 @@ impl AttachedServer {
             self.suspect(core, &judgement.suspects, Some(text));
         }
         self.transaction.schema.note_text(text);
-        if judgement.pin().is_none()
-            && !is_declared_stateless
-            && let Some(view) = core.lookup.outdated_view(self.request.verdict.basis)
-        {
-            (core.hold).record(&core.ctx.catalogs, &view, &mut self.conn, "", [text], false);
+        if let Some(view) = core.lookup.outdated_view(self.request.verdict.basis) {
+            if may_remove_code(text) {
+                self.transaction.schema.note_removal();
+            }
+            if judgement.pin().is_none() && !is_declared_stateless {
+                (core.hold).record(&core.ctx.catalogs, &view, &mut self.conn, "", [text], false);
+            }
         }
         let is_judged =
             self.request.verdict.source == CatalogSource::Read && !is_declared_stateless;
