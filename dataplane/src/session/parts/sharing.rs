@@ -15,7 +15,8 @@ use quorumsql_servers::pins::{
 };
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::{CatalogWait, MAX_WAIT, REPLICA_WAIT, View};
-use quorumsql_wire::sql::{StatementClass, StatementFacts};
+use quorumsql_wire::sql::StatementClass::{self, LockingRead, Read, Set};
+use quorumsql_wire::sql::StatementFacts;
 
 use super::account::SessionDialect;
 use super::reader::Route;
@@ -99,8 +100,9 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     ) -> Option<CatalogWait> {
         view.wait(ticket, || {
             let writer = route.writer(side);
-            let is_read = matches!(class, StatementClass::Read | StatementClass::LockingRead);
-            if is_read && bars_writes(&self.ctx, D::PROTOCOL, writer) {
+            if matches!(class, Read | LockingRead | Set)
+                && bars_writes(&self.ctx, D::PROTOCOL, writer)
+            {
                 Some(MAX_WAIT)
             } else {
                 (writer != route.hostgroup()).then_some(REPLICA_WAIT)
