@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use quorumsql_config::Variables;
+use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, eventually};
 
+use crate::fixtures::await_first_verdicts;
 use crate::support::{
     Plane, Setup, config_at, connect, directly, in_front_of_server, one, quick, run, sqlstate,
     told, try_run,
@@ -363,6 +364,7 @@ async fn a_role_that_its_server_refuses_stays_outside() {
     config.user("guest").password("guest");
     let first = connect(&config).await.unwrap();
     let second = connect(&config).await.unwrap();
+    await_first_verdicts(&plane.plane, Protocol::Pgsql).await;
     run(&first, "BEGIN").await;
     assert_eq!(one(&second, "SELECT 1").await, "1");
     let _over = server.root("demo", "ALTER ROLE guest VALID UNTIL '2020-01-01'");

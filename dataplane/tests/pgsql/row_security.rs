@@ -257,6 +257,7 @@ async fn late_settings_pool_if_unset_ones_may_be_empty(server: &Postgres) {
     demo.options.unset_settings = UnsetSettings::Empty;
     setup.users.push(demo);
     lab.plane = setup.start();
+    lab.logins_for(&[]).await;
     for (tenant, requests) in LATE.iter().chain(POOLED).enumerate() {
         lab.check(requests, tenant).await;
         lab.check(&[VALUES], 0).await;

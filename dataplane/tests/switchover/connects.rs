@@ -17,6 +17,7 @@ pub(crate) async fn connect_errors_shun_a_server_on_this_node_only(server: &Data
         .for_each(|node| node.place(&[server.port(), dead], None));
     let mut suspects = nodes[0].plane.suspects();
     let mut client = nodes[0].client(&[]).await;
+    nodes[0].read_catalog().await;
     client.run(&["SELECT 1"; 200]).await;
     assert_eq!(
         nodes.each_ref().map(|node| node.row(dead).status),

@@ -189,6 +189,7 @@ pub(crate) async fn what_hangs_on_a_frozen_writer_ends_at_the_decision(
     let proxy = Proxy::start_with(old, |side| {
         Arc::make_mut(&mut side.variables).ping_after_silence_micros = 0
     });
+    proxy.read_catalog().await;
     let mut reader = proxy.client(&["BEGIN"]).await;
     let mut writer = proxy.client(&["BEGIN"]).await;
     let within = proxy.client(&["BEGIN"]).await;

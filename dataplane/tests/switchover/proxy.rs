@@ -187,10 +187,13 @@ impl Proxy {
         client
     }
 
-    /// Has the catalog read. Until then, any read may be a write through a view.
+    /// Has the catalog read. Until then, any read may be a write through a view, and no connection
+    /// passes to another client.
     pub(crate) async fn read_catalog(&self) {
         self.client(&["SELECT 1"]).await;
         await_first_verdicts(&self.plane, self.protocol).await;
+        let is_released = async || self.plane.stats().pool.iter().all(|row| row.used == 0);
+        eventually("the release", POLLING, is_released).await;
     }
 
     pub(crate) fn failed_copies(&self) -> u64 {

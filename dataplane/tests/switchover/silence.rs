@@ -35,6 +35,7 @@ async fn behind_relay(
     let relay = Relay::to(server.port()).await;
     let proxy = Proxy::start_with(server, change);
     proxy.place(&[relay.port], None);
+    proxy.read_catalog().await;
     (proxy, relay)
 }
 
@@ -310,8 +311,6 @@ pub(crate) async fn work_after_a_call_waits_for_the_next_writer(old: &Database, 
         server.root("CREATE PROCEDURE put(n INT) INSERT INTO t VALUES (n)");
     }
     let (proxy, relay) = behind_relay(old, ping_after(AT_ONCE)).await;
-    // Before the first verdict, a call on a kept connection sends no ping.
-    proxy.read_catalog().await;
     let writer = proxy.client(&["CALL put(580)"]).await;
     let caller = proxy.client(&["CALL put(581)"]).await;
     let mut idle = proxy.client(&["CALL put(582)"]).await;
