@@ -133,7 +133,11 @@ async fn within<T>(
 ) -> Result<T, ToolError> {
     let outcome = timeout_at(deadline, exchange).await;
     let outcome = outcome.map_err(|_| ToolError::timeout(limit))?;
-    outcome.map_err(|failure| failure.into_error(limit))
+    outcome.map_err(|failure| match failure {
+        // On a busy machine the server's own timer may be heard first, and PostgreSQL calls that a cancel.
+        Failure::Server(_) if Instant::now() >= deadline => ToolError::timeout(limit),
+        failure => failure.into_error(limit),
+    })
 }
 
 /// An open read-only transaction. Dropping the connection rolls back, or ends the statement that
