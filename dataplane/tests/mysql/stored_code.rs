@@ -490,7 +490,10 @@ async fn a_failed_statement_keeps_its_lock(server: u16) {
     proxy.await_schema().await;
     assert_eq!(text(&mut other, "SELECT IS_FREE_LOCK('job')").await, "0");
     assert_eq!(text(&mut owner, "SELECT RELEASE_LOCK('job')").await, "1");
-    assert_eq!(proxy.plane.pins(Protocol::Mysql)[0].sessions, 0);
+    eventually("the end of the pin", PATIENCE, async || {
+        equal(proxy.plane.pins(Protocol::Mysql)[0].sessions, 0)
+    })
+    .await;
 }
 
 async fn a_locked_account_gets_no_pooled_connection(server: u16) {

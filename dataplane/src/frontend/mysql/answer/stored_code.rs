@@ -53,12 +53,9 @@ impl Suspicion {
             };
             kind.is_some_and(is_refusal) && request.facts.statements == 1
         };
-        let mut pin = request.verdict.pin();
-        // A routine that DDL has changed during a read looks unreadable until the next verdict.
-        let is_judged_again = request.verdict.basis().is_provisional() && !request.facts.has_ddl;
-        if code.is_unreadable() && (is_judged_again || only_defines(&request.facts)) {
+        let pin = pin_of(request);
+        if pin != request.verdict.pin() {
             server.state.residue = Residue::of(&core.owner);
-            pin = None;
         }
         if let Some(pin) = pin {
             let is_uncalled = pin == Pin::Routine && is_refused();
@@ -83,7 +80,9 @@ impl Suspicion {
             (core.hold).record_answered(&core.ctx.catalogs, &view, server, &answered);
         }
         // The verdict would not reach a pinned connection, whose table the routine may have dropped.
-        if is_judged_again && request.traits.is_opaque() && state.affinity.pins.has(Pin::Temporary)
+        if is_judged_again(request)
+            && request.traits.is_opaque()
+            && state.affinity.pins.has(Pin::Temporary)
         {
             state.affinity.pins.add(Pin::Unchecked);
         }
@@ -187,6 +186,21 @@ impl Suspicion {
     }
 }
 
+fn is_judged_again(request: &Request) -> bool {
+    request.verdict.basis().is_provisional() && !request.facts.has_ddl
+}
+
+/// The pin that the request's stored code causes now. A routine that DDL has changed during a read looks
+/// unreadable until the next verdict, so that verdict decides.
+#[inline]
+fn pin_of(request: &Request) -> Option<Pin> {
+    let is_put_off = || {
+        request.verdict.code().is_unreadable()
+            && (is_judged_again(request) || only_defines(&request.facts))
+    };
+    request.verdict.pin().filter(|_| !is_put_off())
+}
+
 /// Whether the session is pinned by a state change that the server reports but the statement's
 /// text does not show.
 ///
@@ -206,7 +220,7 @@ pub(crate) fn is_pinned_by_report(
         let schema = schema.to_lowercase();
         !catalog.covers(&schema) || catalog.is_verified(&schema)
     };
-    let is_proved = request.verdict.pin().is_none() && request.view(core).is_some_and(decides);
+    let is_proved = pin_of(request).is_none() && request.view(core).is_some_and(decides);
     let has_call = request.traits.class == StatementClass::Call
         || (request.facts.sets.as_ref()).is_some_and(|sets| sets.has_call());
     if has_call && request.traits.is_opaque() && is_proved {
@@ -226,7 +240,7 @@ pub(crate) fn is_pinned_by_report(
     // The session follows its variables and its PREPAREs itself. A call needs the proof above.
     let is_followed = effects.intersects(HOLDING) && !(has_call && request.traits.is_opaque());
     let is_explained = is_explained && request.traits.is_single_plain() || is_followed;
-    if is_explained && request.verdict.pin().is_none() {
+    if is_explained && pin_of(request).is_none() {
         let is_verified = |view: Rc<View>| view.catalog().hides_nothing(schema, &request.facts);
         let may_run_code = request.facts.names_table
             || request.facts.writes
