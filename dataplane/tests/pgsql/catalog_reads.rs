@@ -159,6 +159,7 @@ async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_cl
     let plane = Setup::writer(&server, 1).start();
     let (early, later) = tokio::join!(plane.client(), plane.client());
     assert_eq!(sqlstate(&early, "SELECT enter()").await, "42883");
+    plane.await_used(0, "the function is found missing").await;
     let create = "CREATE FUNCTION enter() RETURNS text RETURN set_config('app.last', 'a', false)";
     directly(&server, create);
     run(&early, "SELECT enter()").await;
@@ -168,8 +169,7 @@ async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_cl
         row(&plane).routines.concat().contains("enter")
     })
     .await;
-    // After a slow read the connection has been reset instead, which leaves the name.
-    assert!(["NULL", ""].contains(&one(&later, LAST).await.as_str()));
+    assert_eq!(one(&later, LAST).await, "NULL");
 }
 
 #[test]
