@@ -218,14 +218,10 @@ async fn a_count_waits_for_its_question(server: u16) {
     const UPDATE: &str = "UPDATE orders SET note = UUID() LIMIT 2";
     const QUESTION: &str = "SELECT ROW_COUNT() + 0, LAST_INSERT_ID()";
     let proxy = start(server, 1);
+    proxy.await_schema().await;
     // A slow machine may miss the short wait of a new write, which teaches the node the long one.
     let mut teacher = proxy.client().await;
-    eventually("the first verdict", PATIENCE, async || {
-        outcomes(&mut teacher, &[UPDATE, QUESTION]).await;
-        let rows = proxy.plane.sharing(Protocol::Mysql);
-        rows.iter().any(|row| row.database == "demo")
-    })
-    .await;
+    outcomes(&mut teacher, &[UPDATE, QUESTION]).await;
     close(teacher).await;
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..12 {

@@ -7,10 +7,9 @@ use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::sharing::{CodeEffects, Notice, may_add_code};
 use quorumsql_wire::sql::{Definition, Effects, SessionChange, StatementClass, Transaction};
 
-use super::session::PgsqlCore;
-
 use super::acquire::unread::MAX_UNREAD;
 use super::deferred::DeferredCommands;
+use super::session::PgsqlCore;
 use crate::session::parts::TransactionSlot;
 
 #[derive(Default)]
