@@ -18,16 +18,16 @@ const LIMIT: Duration = Duration::from_secs(1);
 /// Completes when the other nodes have taken a notice. The notice travels even if this is dropped.
 pub type Delivery = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Sends an encoded [`Notice`] to all other nodes.
-pub type RemoteNotify = Box<dyn Fn(String) -> Delivery + Send + Sync>;
+/// Sends an encoded [`Notice`] to all other nodes, if there are any.
+pub type RemoteNotify = Box<dyn Fn(String) -> Option<Delivery> + Send + Sync>;
 
 impl WorkerContext {
-    /// Applies `notice` to this node's catalogs, and sends it to the other nodes, if there can be any.
+    /// Applies `notice` to this node's catalogs, and sends it to the other nodes, if there are any.
     #[cold]
     pub(crate) fn announce(&self, notice: &Notice) -> Option<Delivery> {
         let shared = self.shared();
         shared.databases.note_ddl(notice);
-        Some(shared.other_catalogs.get()?(notice.encode()))
+        shared.other_catalogs.get()?(notice.encode())
     }
 
     /// Waits for a `delivery`, for a limited time.

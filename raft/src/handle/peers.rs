@@ -103,12 +103,15 @@ impl Consensus {
     }
 
     /// Sends a notice of changed stored code to all other members. Completes when they have taken it,
-    /// but waits only briefly for a member that does not answer.
-    pub fn notify_others(&self, json: String) -> BoxFuture<'static, ()> {
+    /// but waits only briefly for a member that does not answer. `None` if there is no other member.
+    pub fn notify_others(&self, json: String) -> Option<BoxFuture<'static, ()>> {
+        // The way to the thread of consensus and back takes as long as a small DDL statement.
+        let membership = self.inner.core.metrics().membership_config;
+        membership.nodes().nth(1)?;
         let task = self.spawn(|core| core.notify_others(json));
-        Box::pin(async move {
+        Some(Box::pin(async move {
             let _done = task.await;
-        })
+        }))
     }
 
     /// Installs the handler for [`Self::notify_others`]. Later calls of this method are ignored.
