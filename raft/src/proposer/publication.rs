@@ -198,25 +198,37 @@ impl Publication {
         }
         if matches!(self.cause, Cause::Load) {
             let loaded: Vec<_> = self.modules.iter().map(|next| next.module.name).collect();
-            let runtime = |module: &str, table: &str| self.runtime_table(state, module, table);
+            // Each new connection parses the whole schema.
+            let stored = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY);
+            let stored = stored.inspect_err(log_unread).ok();
+            let runtime =
+                |module: &str, table: &str| self.runtime_table(stored.as_ref(), module, table);
             warnings.extend(validator.conflicts(&loaded, &runtime));
         }
         Ok(warnings)
     }
 
     /// A table of RUNTIME as it will be after the change.
-    fn runtime_table(&self, state: &Path, module: &str, table: &str) -> Option<TableRows> {
+    fn runtime_table(
+        &self,
+        stored: Option<&Connection>,
+        module: &str,
+        table: &str,
+    ) -> Option<TableRows> {
         if let Some(next) = self.modules.iter().find(|next| next.module.name == module) {
             return next.rows.iter().find(|rows| rows.table == table).cloned();
         }
         let schema = self.modules.first()?.schema;
         let module = schema.module(module)?;
         let table = schema.table(table)?;
-        Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY)
-            .and_then(|connection| table_rows(&connection, module, table))
-            .inspect_err(|error| tracing::error!(%error, "the rows of RUNTIME cannot be read"))
+        table_rows(stored?, module, table)
+            .inspect_err(log_unread)
             .ok()
     }
+}
+
+fn log_unread(error: &rusqlite::Error) {
+    tracing::error!(%error, "the rows of RUNTIME cannot be read");
 }
 
 impl ModuleRows {
@@ -251,9 +263,7 @@ impl ModuleRows {
                 .map(|module| Self::read(&transaction, schema, module, refers))
                 .transpose()
         };
-        read()
-            .inspect_err(|error| tracing::error!(%error, "the rows of RUNTIME cannot be read"))
-            .ok()?
+        read().inspect_err(log_unread).ok()?
     }
 
     fn check_load(&self, validator: &dyn Validator, state: &Path) -> Result<Vec<String>, String> {
