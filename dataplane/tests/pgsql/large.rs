@@ -54,6 +54,7 @@ async fn what_one_connection_has_accepted_works_on_a_new_one() {
     assert_eq!(raw.ask(check).await, "TDCZI");
 
     // The unnamed statement needs no room among the named ones.
+    let mut raw = plane.raw_client().await;
     let statements = (0..10_001).flat_map(|at| parse(&format!("s{at}"), "END"));
     raw.send(&[statements.collect(), sync()]).await;
     assert!(raw.tags().await.ends_with("1EZI"));
