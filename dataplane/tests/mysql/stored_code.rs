@@ -401,6 +401,7 @@ fn clients_go_on_while_the_read_of_the_catalog_hangs() {
         step!(a_trigger_gets_the_id_of_its_own_client(server.port).await);
         step!(a_verdict_that_comes_during_a_call_counts_for_it(server.port).await);
         step!(a_failed_statement_keeps_its_lock(server.port).await);
+        step!(the_state_of_a_dropped_trigger_is_not_lost_silently(server.port).await);
         step!(a_locked_account_gets_no_pooled_connection(server.port).await);
     });
     step!(only_the_verdict_ends_a_session_whose_connection_is_gone(
@@ -494,6 +495,40 @@ async fn a_failed_statement_keeps_its_lock(server: u16) {
         equal(proxy.plane.pins(Protocol::Mysql)[0].sessions, 0)
     })
     .await;
+}
+
+/// The triggers come and go during one read. A variable follows its client, and a lost lock ends the session.
+async fn the_state_of_a_dropped_trigger_is_not_lost_silently(server: u16) {
+    const HANGS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+        WHERE STATE LIKE 'Waiting for table%' AND INFO LIKE '%ROUTINES%'";
+    const READ: &str = "SELECT IFNULL(@left, 'none')";
+    let mut admin = direct(server).await;
+    run(&mut admin, &["CREATE TABLE brief (n INT)"]).await;
+    let blocker = block_reads(server).await;
+    let proxy = Setup::pool(server, 5).start();
+    let client = async || Conn::new(proxy.quiet_options("demo")).await.unwrap();
+    let (mut author, mut other) = (client().await, client().await);
+    let mut writers = [client().await, client().await, client().await];
+    run(&mut author, &["DO 1"]).await;
+    let hangs = async || equal(text(&mut admin, HANGS).await, "1");
+    eventually("the read", PATIENCE, hangs).await;
+    let bodies = ["SET @left = 'mine'", "DO GET_LOCK('brief', 0)", "DO 1"];
+    for (writer, body) in writers.iter_mut().zip(bodies) {
+        let create = format!("CREATE TRIGGER brief BEFORE INSERT ON brief FOR EACH ROW {body}");
+        run(&mut author, &[&create]).await;
+        run(writer, &["INSERT INTO brief VALUES (1)"]).await;
+        run(&mut author, &["DROP TRIGGER brief"]).await;
+    }
+    close(blocker).await;
+    let [with_variable, with_lock, with_nothing] = &mut writers;
+    eventually("the end of the lock's session", PATIENCE, async || {
+        let is_free = text(&mut admin, "SELECT IS_FREE_LOCK('brief')").await == "1";
+        is_free && with_lock.ping().await.is_err()
+    })
+    .await;
+    assert_eq!(text(&mut other, READ).await, "none");
+    assert_eq!(text(with_nothing, READ).await, "none");
+    assert_eq!(text(with_variable, READ).await, "mine");
 }
 
 async fn a_locked_account_gets_no_pooled_connection(server: u16) {

@@ -173,17 +173,19 @@ async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_cl
 }
 
 #[test]
-async fn code_that_is_dropped_before_it_is_read_leaves_nothing_to_later_clients() {
+async fn code_that_is_dropped_before_it_is_read_leaves_its_state_to_its_client_alone() {
     let server = start();
     let plane = Setup::writer(&server, 2).start();
-    let (author, writer) = tokio::join!(plane.client(), plane.client());
+    let author = plane.client().await;
     for removal in ["DROP TRIGGER remembers ON docs", "DROP TABLE docs"] {
+        let writer = plane.client().await;
         let blocker = block_reads(&server, "demo").await;
         run(&author, TRIGGER).await;
         run(&writer, "INSERT INTO docs VALUES ('mine')").await;
         run(&author, removal).await;
         drop(blocker);
         plane.await_used(0, "the verdict").await;
+        assert_eq!(one(&writer, LAST).await, "mine", "{removal}");
         let others = join_all((0..2).map(|_| plane.client())).await;
         for other in &others {
             run(other, "BEGIN").await;

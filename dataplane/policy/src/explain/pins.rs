@@ -6,8 +6,8 @@ use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSha
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, StatementTraits};
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{CodeEffects, Databases, Key, MissingName};
-use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts, Suspect};
+use quorumsql_servers::sharing::{Databases, Key, MissingName};
+use quorumsql_wire::sql::{CodeEffects, Effects, SessionChange, StatementFacts, Suspect};
 
 use super::{ExplainStep, NewSession};
 use crate::pipeline::Run;
@@ -54,7 +54,7 @@ pub(super) fn explain(
         .unwrap_or_else(|| (CodeEffects::of_blocks(facts), None));
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let of_user = (sharing == UserSharing::Never).then_some(Pin::User);
-    reasons.extend(PinSet::of(of_user.or(code.pin()).as_slice()).names());
+    reasons.extend(PinSet::of(of_user.or(Pin::of_code(&code)).as_slice()).names());
     let may_pin = of_user.is_some() || code.may_leave_state();
     if may_pin && side.variables.routing_guard != GuardMode::Off {
         hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));

@@ -1,7 +1,7 @@
 //! The reasons for which a session keeps its server connection.
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{CodeEffects, Effects};
 
 use super::{DYNAMIC_SQL, ROUTINE, STORED_CODE, USER};
 
@@ -132,6 +132,15 @@ const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0));
 pub struct PinSet(u64);
 
 impl Pin {
+    /// The pin that stored code causes without a question.
+    #[inline]
+    pub fn of_code(code: &CodeEffects) -> Option<Self> {
+        match (code.own_pin(), code.keeps_implicitly) {
+            (Some(_), None) => Some(Self::Routine),
+            _ => code.lifelong().map(|_| Self::StoredCode),
+        }
+    }
+
     /// The pin that has this number in a server's answer.
     pub(crate) fn from_number(number: usize) -> Option<Self> {
         PINS.get(number).map(|(pin, ..)| *pin)

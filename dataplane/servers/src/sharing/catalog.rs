@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::StatementClass::{Call, Ddl, LockingRead, Other, Read, Write};
 use quorumsql_wire::sql::{
-    Code, DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementFacts, Suspect,
-    Suspects, note_pgsql_call,
+    Code, CodeEffects, DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, Risk,
+    StatementFacts, Suspect, Suspects, note_pgsql_call,
 };
 
 use super::dependents::Dependents;
 use super::graph::{self, Node};
-use super::object::{CodeEffects, Object, Risk, Runs, routine_key};
+use super::object::{Object, Runs, routine_key};
 use super::reach::{Reach, Reached};
 use super::{LifelongPin, may_add_code};
 
@@ -122,7 +122,7 @@ impl Catalog {
         let mut catalog = Self {
             source: CatalogSource::Read,
             has_hiding_routine: (objects.iter())
-                .any(|object| object.code.keeps == Some(Lifelong::Library)),
+                .any(|object| object.code.effects.keeps == Some(Lifelong::Library)),
             reach,
             schemas,
             ..Self::default()
@@ -356,7 +356,7 @@ impl Catalog {
         let writes = |name: &str| {
             let mut builtin = Code::default();
             note_pgsql_call(name, &mut builtin);
-            builtin.writes || self.effects_of(name).writes
+            builtin.effects.writes || self.effects_of(name).writes
         };
         let may_reach_effects = ddl.may_reach_all && (self.has_effects() || !self.is_read());
         !ddl.may_have_effects

@@ -11,7 +11,6 @@ use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_wire::sql::Definition;
 use tokio::sync::{Notify, watch};
 
-use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
 use super::mysql::ddl::Ddl;
 use super::notice::{Change, Notice};
@@ -109,33 +108,6 @@ impl Database {
         }
         let of_ddl = if has_ddl { state.ddl.ticket } else { 0 };
         state.requests.doubted.max(of_ddl)
-    }
-
-    fn unread(&self) -> Option<UnreadCatalog> {
-        let state = self.state.lock();
-        let now = Instant::now();
-        // A server that is down and a refused login are problems of their own.
-        let is_explained = matches!(
-            state.problem,
-            Some(Failure::Unreachable(_) | Failure::Denied(_))
-        );
-        let is_current = !state.catalog.is_never_read() && !state.is_outdated(now);
-        if is_explained || is_current || !state.reader.has_task() {
-            return None;
-        }
-        Some(UnreadCatalog {
-            key: self.key.clone(),
-            cause: state.explanation(now)?,
-        })
-    }
-
-    fn ungranted(&self) -> Option<UnreadCatalog> {
-        let state = self.state.lock();
-        let cause = state.missing_grant().filter(|_| state.reader.has_task())?;
-        Some(UnreadCatalog {
-            key: self.key.clone(),
-            cause: cause.into(),
-        })
     }
 
     fn rows(&self) -> Vec<SharingRow> {
@@ -276,6 +248,7 @@ impl Databases {
         for database in self.select(Protocol::Mysql, |key| key.hostgroup == hostgroup) {
             let state = &mut *database.state.lock();
             if state.demand.note_change(ddl, &state.catalog) {
+                state.removals += 1;
                 database.ddl_count.fetch_add(1, Ordering::Release);
                 database.advance_epoch();
             }
@@ -303,20 +276,28 @@ impl Databases {
 
     /// The catalogs in use that have no current verdict although their server runs, sorted by key.
     pub fn unread(&self) -> Vec<UnreadCatalog> {
-        let all = self.all.lock();
-        let unread = all.values().filter_map(|database| database.unread());
-        let mut unread: Vec<_> = unread.collect();
-        unread.sort_by(|a, b| a.key.cmp(&b.key));
-        unread
+        self.with_cause(|state| state.why_unread(Instant::now()))
     }
 
     /// The catalogs in use with code that no account may read, sorted by key. Each cause has the GRANT.
     pub fn ungranted(&self) -> Vec<UnreadCatalog> {
+        self.with_cause(|state| state.missing_grant().map(Into::into))
+    }
+
+    fn with_cause(&self, cause: impl Fn(&State) -> Option<String>) -> Vec<UnreadCatalog> {
+        let found = self.serving().into_iter().filter_map(|(key, database)| {
+            let state = database.state.lock();
+            let cause = state.reader.has_task().then(|| cause(&state))??;
+            Some(UnreadCatalog { key, cause })
+        });
+        found.collect()
+    }
+
+    /// The entries that serve any user or database.
+    fn serving(&self) -> BTreeMap<Key, Arc<Database>> {
         let keys: Vec<_> = self.all.lock().keys().cloned().collect();
         let serving = keys.iter().filter_map(|key| self.known(key));
-        let mut ungranted: Vec<_> = serving.filter_map(|entry| entry.ungranted()).collect();
-        ungranted.sort_by(|a, b| a.key.cmp(&b.key));
-        ungranted
+        serving.map(|entry| (entry.key.clone(), entry)).collect()
     }
 
     /// Logs which GRANT would let the node read the stored code behind `hostgroup`, once for each.
@@ -333,10 +314,9 @@ impl Databases {
     /// The rows of `stats_*_sharing`: one for each database, or for each MySQL schema that
     /// has been used.
     pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
-        let all = self.select(protocol, |_| true);
-        let serving = all.iter().filter_map(|database| self.known(&database.key));
-        let distinct: BTreeMap<_, _> = serving.map(|entry| (Arc::as_ptr(&entry), entry)).collect();
-        let mut rows: Vec<_> = distinct.values().flat_map(|entry| entry.rows()).collect();
+        let mut serving = self.serving();
+        serving.retain(|key, _| key.protocol == protocol);
+        let mut rows: Vec<_> = serving.values().flat_map(|entry| entry.rows()).collect();
         rows.sort_by(|a, b| {
             (a.hostgroup, &a.database, &a.account).cmp(&(b.hostgroup, &b.database, &b.account))
         });

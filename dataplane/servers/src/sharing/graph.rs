@@ -4,9 +4,9 @@
 use std::collections::{HashMap, HashSet};
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Lifelong, NameKey, Suspect};
+use quorumsql_wire::sql::{CodeEffects, Lifelong, NameKey, Suspect};
 
-use super::object::{CodeEffects, Object, Runs};
+use super::object::{Object, Runs};
 use super::reach::{Reach, Reached};
 
 /// The longest chain of tables and views that is followed. Beyond it, names are ignored and each
@@ -56,9 +56,10 @@ pub(super) struct Node<'o> {
 }
 
 impl<'o> Node<'o> {
-    fn new(protocol: Protocol, object: &'o Object) -> Self {
-        let suspected = object.code.suspects.iter().next().map(Suspect::reason);
-        let effects = CodeEffects::of(protocol, &object.code);
+    fn new(object: &'o Object) -> Self {
+        let mut effects = object.code.effects.clone();
+        let suspected = effects.suspects.iter().next().map(Suspect::reason);
+        effects.needs_reset |= suspected.is_some();
         let reason = effects.own_pin().map(Lifelong::reason).or(suspected);
         Self {
             object,
@@ -117,10 +118,7 @@ pub(super) fn spread(protocol: Protocol, objects: &[Object]) -> (Vec<Node<'_>>, 
             callers.entry(callee).or_default().push(index);
         }
     }
-    let mut nodes: Vec<_> = objects
-        .iter()
-        .map(|object| Node::new(protocol, object))
-        .collect();
+    let mut nodes: Vec<_> = objects.iter().map(Node::new).collect();
     pin_users_of_connection_ids(&mut nodes);
     spread_to_callers(&mut nodes, &callers, (0..objects.len()).collect());
     for node in &mut nodes {
@@ -169,10 +167,10 @@ fn spread_to_callers<'o>(nodes: &mut [Node<'o>], callers: &Callers<'o>, mut chan
 fn pin_users_of_connection_ids(nodes: &mut [Node<'_>]) {
     let may_find_rows = |Object { code, runs, .. }: &Object| {
         let has_new_row = |keys: &[NameKey]| keys.contains(&NameKey::of(b"new"));
-        let has_row = code.writes
+        let has_row = code.effects.writes
             || *runs == Some(Runs::OnWrite)
             || code.names.keys().is_some_and(has_new_row);
-        code.keeps == Some(Lifelong::ConnectionId) || code.stores_id && !has_row
+        code.effects.keeps == Some(Lifelong::ConnectionId) || code.stores_id && !has_row
     };
     let objects = nodes.iter().map(|node| node.object);
     let finders = objects.filter(|object| may_find_rows(object));

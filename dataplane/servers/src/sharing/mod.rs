@@ -9,7 +9,7 @@
 //! it *may* leave, never what it has left. So **a suspicion costs a question, and only the server's
 //! answer pins**:
 //!
-//! 1. **Suspect.** The catalog gives each statement its [`CodeEffects`]: the kinds of state that its
+//! 1. **Suspect.** The catalog gives each statement its `CodeEffects`: the kinds of state that its
 //!    code may leave, with their names where the code has them. Such a statement runs on the writer,
 //!    and its session counts as pinned until the answer, also if the connection is lost.
 //! 2. **Ask.** After the transaction, the session asks the server for those suspects only (`check` in
@@ -83,7 +83,6 @@ pub use hold::Hold;
 pub use mysql::ddl::{composes_ddl, only_defines};
 pub use mysql::grants::Grants;
 pub use notice::Notice;
-pub use object::CodeEffects;
 pub use record::{Answered, Finding};
 pub use requests::{MAX_WAIT, REPLICA_WAIT};
 pub use sequences::SequenceUse;

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use quorumsql_wire::sql::{NameKey, Names};
+use quorumsql_wire::sql::{CodeEffects, NameKey, Names, Risk};
 
-use super::object::{CodeEffects, Object, Risk, Runs};
+use super::object::{Object, Runs};
 
 /// The code that a text may run.
 #[derive(Clone, Debug, Default)]
@@ -131,9 +131,9 @@ impl Reach {
     pub(super) fn of_object(&self, object: &Object) -> Reached {
         let code = &object.code;
         let refreshes = |keys: &[NameKey]| keys.contains(&NameKey::of(b"refresh"));
-        let runs = if code.writes && code.names.keys().is_some_and(refreshes) {
+        let runs = if code.effects.writes && code.names.keys().is_some_and(refreshes) {
             Runs::OnDdl
-        } else if code.writes || code.suspects.has_dynamic_sql() {
+        } else if code.effects.writes || code.effects.suspects.has_dynamic_sql() {
             Runs::OnWrite
         } else {
             Runs::Always

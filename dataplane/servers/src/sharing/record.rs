@@ -2,12 +2,11 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
+use quorumsql_wire::sql::{CodeEffects, Effects, StatementClass, StatementFacts, Suspect};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
@@ -15,8 +14,7 @@ use super::database::Database;
 use super::mysql::ddl::only_defines;
 use super::requests::MAX_WAIT;
 use super::state::{MAX_AGE, State};
-use super::words::removes_code;
-use super::{Catalogs, CodeEffects, View};
+use super::{Catalogs, View};
 
 /// The logins that cost a server about as much as a read of its catalog.
 const LOGINS_PER_READ: u32 = 10;
@@ -39,6 +37,8 @@ pub struct Answered<'a> {
     pub statement: Option<&'a Rc<KnownStatement>>,
     /// The server has not found a routine. The call then pins nobody if the verdict lacks it too.
     pub is_refused: bool,
+    /// The server has reported a change of the session that neither the text nor known code explains.
+    pub is_reported: bool,
     /// The catalog of a provisional verdict. Its view may have got a newer one while the statement
     /// waited or ran, whose findings the session has not followed.
     pub judged_by: Option<&'a Arc<Catalog>>,
@@ -53,14 +53,12 @@ pub(super) struct Record {
     pub(super) ticket: u64,
     statements: Vec<Recorded>,
     began: Instant,
-    /// The database's count of DDL at that time.
-    ddl_count: u64,
     pub(super) has_call: bool,
     pub(super) has_write: bool,
-    /// The session has dropped or replaced code behind such a statement, so no read may show what ran.
-    has_removed_code: bool,
-    /// [`State::removals`] at the first statement that may have run code.
-    removals: Option<u64>,
+    /// See [`Answered::is_reported`].
+    pub(super) has_report: bool,
+    /// The first statement that may have run unread code, with [`State::removals`] at that time.
+    first_run: Option<(Rc<KnownStatement>, u64)>,
     /// Until then the session may ask for its last id, so no verdict takes the connection away.
     pub(super) kept_until: Option<Instant>,
 }
@@ -76,7 +74,7 @@ pub(super) enum Outcome {
 
 /// The effects of statements that have run before their verdict.
 pub struct Finding {
-    /// The effects that the session has not followed yet.
+    /// The effects that the session has not followed yet; perhaps none, after code was removed.
     pub code: CodeEffects,
     /// The statement to which a pin is attributed.
     pub statement: Rc<KnownStatement>,
@@ -91,11 +89,10 @@ impl Record {
             ticket: 0,
             statements: Vec::new(),
             began: Instant::now(),
-            ddl_count: view.database.borrow().ddl_count.load(Ordering::Acquire),
             has_call: false,
             has_write: false,
-            has_removed_code: false,
-            removals: None,
+            has_report: false,
+            first_run: None,
             kept_until: None,
         }
     }
@@ -145,7 +142,7 @@ impl Record {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
-        self.has_removed_code |= other.has_removed_code;
+        self.first_run = self.first_run.take().or_else(|| other.first_run.clone());
         for recorded in &other.statements {
             self.add(&recorded.schema, &recorded.statement, recorded.is_refused);
         }
@@ -192,7 +189,6 @@ impl Record {
     }
 
     pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>, is_refused: bool) {
-        self.has_removed_code |= self.has_write && removes_code(statement);
         // DDL names the code that it defines without running it.
         if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;
@@ -203,8 +199,12 @@ impl Record {
         let is_lone_ddl = statement.class == StatementClass::Ddl && statement.statements == 1;
         let uses_table = statement.writes || statement.names_table;
         let may_run_code = self.has_call || uses_table && !is_lone_ddl;
-        if may_run_code && self.removals.is_none() {
-            self.removals = Some(self.database.state.lock().removals);
+        if may_run_code && self.first_run.is_none() {
+            let state = self.database.state.lock();
+            // PostgreSQL also records the statements that the doubt does not concern.
+            let is_unread = self.ticket > state.requests.cleared
+                || self.database.key.protocol == Protocol::Mysql;
+            self.first_run = is_unread.then(|| (Rc::clone(statement), state.removals));
         }
         let is_same = |recorded: &Recorded| {
             let known = &recorded.statement;
@@ -232,7 +232,7 @@ impl Record {
             &*(state.requests.cleared >= self.ticket).then(|| Arc::clone(&state.catalog))?;
         // A stricter verdict may concern a statement from before the record began.
         let is_too_old = born < state.connections.oldest;
-        let has_seen_removal = self.removals.is_some_and(|count| count != state.removals);
+        let overtaken = (self.first_run.as_ref()).filter(|(_, count)| *count != state.removals);
         drop(state);
         let is_first = self.catalog.is_never_read();
         // The record lacks what ran outside its statements, such as a login trigger.
@@ -241,6 +241,8 @@ impl Record {
         let mut found = CodeEffects::default();
         let mut cause = None;
         let protocol = self.database.key.protocol;
+        // MySQL reports a new variable, and PostgreSQL does not.
+        let mut may_have_unknown_state = self.has_report || protocol == Protocol::Pgsql;
         for recorded in &self.statements {
             let (schema, statement) = (&recorded.schema, &recorded.statement);
             if recorded.is_refused && catalog.lacks_all(protocol, schema, statement) {
@@ -250,7 +252,8 @@ impl Record {
             let now = catalog.judge_whole(protocol, schema, statement, MissingName::Absent);
             let followed =
                 (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
-            let is_new = now.pin().is_some() || !now.suspects.are_within(&followed.suspects);
+            let is_new = now.lifelong().is_some() || !now.suspects.are_within(&followed.suspects);
+            may_have_unknown_state &= !now.causes_report;
             is_clean &= !is_new && followed.clone().with(&now) == followed;
             // DDL must not pin its author by the code that it defines.
             if is_new && (is_first || !self.is_ddl(statement)) {
@@ -260,26 +263,21 @@ impl Record {
                 found = found.with(&now);
             }
         }
-        // The server is asked as after dynamic SQL.
-        if self.has_removed_code {
-            found.suspects.add(Suspect::Anything);
-            cause = cause.or(self.statements.first().map(|first| &first.statement));
-        }
-        // After further DDL, the verdict may have missed the code that has run.
-        let is_overtaken = match protocol {
-            Protocol::Mysql => self.database.ddl_count.load(Ordering::Acquire) != self.ddl_count,
-            Protocol::Pgsql => has_seen_removal && !std::ptr::eq(catalog, &*self.catalog),
-        };
-        // MySQL: a routine that was dropped during the read looks unreadable until the next poll.
-        if is_overtaken && found.is_unreadable() && self.began.elapsed() < MAX_AGE {
-            return None;
+        // No read shows code that was removed before it, so the server is asked as after dynamic SQL.
+        if let Some((statement, _)) = overtaken {
+            // MySQL: a routine that is being replaced looks unreadable until the next poll.
+            if found.is_unreadable() && self.began.elapsed() < MAX_AGE {
+                return None;
+            }
+            cause = cause.or(Some(statement));
+            (found.suspects).extend(may_have_unknown_state.then_some(Suspect::Anything));
         }
         Some(match cause {
             Some(statement) => Outcome::Found(Finding {
                 code: found,
                 statement: Rc::clone(statement),
             }),
-            None if is_clean && !is_too_old && !is_overtaken => Outcome::Clean,
+            None if is_clean && !is_too_old => Outcome::Clean,
             None => Outcome::Unclean,
         })
     }

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 
-use quorumsql_wire::sql::{Effects, NameKey, Names, StatementFacts};
+use quorumsql_wire::sql::{CodeEffects, Effects, NameKey, Names, StatementFacts};
 
-use super::{CodeEffects, may_add_code};
+use super::may_add_code;
 
 /// The most tables that a poll lists. In a larger database, each write counts as taking a number.
 pub(super) const MAX_TABLES: usize = 1000;

@@ -55,7 +55,7 @@ pub(super) struct State {
     pub(super) ddl: UnreadDdl,
     /// PostgreSQL: the time of the last DDL, unless a statement may have run its code since.
     pub(super) last_ddl: Option<Instant>,
-    /// PostgreSQL: counts the DDL that may have removed code before a read has seen it.
+    /// Counts the DDL that may have removed code before a read has seen it.
     pub(super) removals: u64,
     /// The connections that were given up since the last verdict, because its read was put off.
     pub(super) forgone: u32,
@@ -136,6 +136,15 @@ impl State {
         let late = (self.is_reader_late(now)).then_some("the catalog queries have not ended yet");
         let text = self.problem.as_ref().map(Failure::text).or(late);
         text.map(str::to_owned)
+    }
+
+    /// Why there is no current verdict. A server that is down and a refused login are problems of their own.
+    pub(super) fn why_unread(&self, now: Instant) -> Option<String> {
+        let is_unread = self.catalog.is_never_read() || self.is_outdated(now);
+        match self.problem {
+            Some(Failure::Unreachable(_) | Failure::Denied(_)) => None,
+            _ => self.explanation(now).filter(|_| is_unread),
+        }
     }
 
     fn is_reader_late(&self, now: Instant) -> bool {

@@ -2,10 +2,9 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
+    CodeEffects, NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
 };
 
-use super::CodeEffects;
 use super::catalog::{Catalog, MissingName, Schema};
 use super::object::{Object, Runs, routine_key};
 use crate::pins::Pin;
@@ -58,7 +57,7 @@ fn judge(catalog: &Catalog, schema: &str, sql: &str) -> CodeEffects {
 }
 
 fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<Pin> {
-    judge(catalog, schema, sql).pin()
+    Pin::of_code(&judge(catalog, schema, sql))
 }
 
 #[test]
@@ -75,7 +74,7 @@ fn a_statement_gets_only_the_suspects_that_it_reaches() {
     ] {
         let code = judge(&catalog, "shop", sql);
         let suspects = format!("{:?}", Vec::from_iter(code.suspects.iter()));
-        assert_eq!((code.pin(), &*suspects), (None, expected), "{sql}");
+        assert_eq!((code.lifelong(), &*suspects), (None, expected), "{sql}");
     }
     assert!((catalog.schemas.values()).all(|schema| schema.lifelong.is_empty()));
 }

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_io::driver;
 use quorumsql_wire::sql::StatementClass::{LockingRead, Read, Set};
-use quorumsql_wire::sql::{NameKey, StatementFacts};
+use quorumsql_wire::sql::{CodeEffects, NameKey, StatementFacts};
 
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, CatalogSource, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
-use super::object::{CodeEffects, routine_key};
+use super::object::routine_key;
 use super::requests::Requests;
 use super::sequences::{SequenceUse, Tables};
 use super::state::State;

@@ -1,6 +1,6 @@
 //! Tells from its words alone what a text may do to stored code. Each answer errs towards yes.
 
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{Effects, NameKey, StatementClass, StatementFacts};
 
 /// Whether `text` has one of the `wanted` words, in any case.
 pub(super) fn has_word(text: &[u8], wanted: &[&str]) -> bool {
@@ -28,15 +28,16 @@ pub fn may_add_code(facts: &StatementFacts) -> bool {
 /// Whether a PostgreSQL statement may remove code, also with its table or schema.
 #[must_use]
 pub fn may_remove_code(facts: &StatementFacts) -> bool {
-    may_add_code(facts)
-        && (facts.is_uncertain || has_word(&facts.digest_text, &["drop", "replace", "do"]))
+    let verbs = [&b"drop"[..], b"replace"].map(NameKey::of);
+    let has_verb = |keys: &[NameKey]| verbs.iter().any(|verb| keys.contains(verb));
+    may_add_code(facts) && (facts.is_uncertain || facts.names.keys().is_none_or(has_verb))
 }
 
-/// Whether a statement drops or replaces a routine or a trigger.
+/// Whether a MySQL statement drops or replaces a routine or a trigger.
 #[must_use]
 pub fn removes_code(facts: &StatementFacts) -> bool {
     let has = |wanted: &[&str]| has_word(&facts.digest_text, wanted);
     facts.class == StatementClass::Ddl
         && has(&["drop", "replace"])
-        && has(&["function", "procedure", "routine", "trigger"])
+        && has(&["function", "procedure", "trigger"])
 }

@@ -133,13 +133,13 @@ impl Request {
     /// Whether the session is pinned afterwards, or a check may find that it is.
     #[inline]
     pub(crate) fn may_leave_state(&self) -> bool {
-        self.verdict.pin().is_some() || !self.verdict.code().suspects.is_empty()
+        self.verdict.pin.is_some() || !self.verdict.code.suspects.is_empty()
     }
 
     /// Whether the request may run stored code on which there is no verdict yet.
     #[inline]
     pub(crate) fn may_run_unjudged_code(&self) -> bool {
-        self.verdict.may_pin()
+        self.verdict.may_pin
             && (self.facts.names_table || self.facts.writes || self.traits.is_opaque())
     }
 
@@ -160,10 +160,10 @@ impl Request {
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
     /// that another client left on the connection. See `Counts::has_own_count`.
     pub(crate) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
-        let may_read = self.verdict.pin().is_some()
-            || self.verdict.code().suspects.has_dynamic_sql()
-            || self.verdict.code().earlier.row_count
-            || self.verdict.may_pin() && !self.facts.needs_row_count;
+        let may_read = self.verdict.pin.is_some()
+            || self.verdict.code.suspects.has_dynamic_sql()
+            || self.verdict.code.earlier.row_count
+            || self.verdict.may_pin && !self.facts.needs_row_count;
         // The code may be after the count of the session's last write.
         let keeps_count = has_own_count
             && (self.traits.is_opaque() || self.needs_row_count() || self.may_run_unjudged_code());
@@ -177,14 +177,14 @@ impl Request {
     #[inline]
     pub(crate) fn needs_row_count(&self) -> bool {
         self.facts.needs_row_count
-            || self.verdict.code().earlier.row_count && self.facts.statements == 1
+            || self.verdict.code.earlier.row_count && self.facts.statements == 1
     }
 
     /// Like [`Self::needs_row_count`], for `FOUND_ROWS()`.
     #[inline]
     pub(crate) fn needs_found_rows(&self) -> bool {
         self.facts.needs_select
-            || self.verdict.code().earlier.found_rows && self.facts.statements == 1
+            || self.verdict.code.earlier.found_rows && self.facts.statements == 1
     }
 
     /// Whether the request has `effect`, which reads state of an earlier statement, but does not

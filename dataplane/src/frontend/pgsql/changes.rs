@@ -4,8 +4,10 @@ use quorumsql_config::HostgroupId;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::settings::{DATE_STYLE, Settings};
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{CodeEffects, Notice, may_add_code};
-use quorumsql_wire::sql::{Definition, Effects, SessionChange, StatementClass, Transaction};
+use quorumsql_servers::sharing::{Notice, may_add_code};
+use quorumsql_wire::sql::{
+    CodeEffects, Definition, Effects, SessionChange, StatementClass, Transaction,
+};
 
 use super::acquire::unread::MAX_UNREAD;
 use super::deferred::DeferredCommands;

@@ -1,4 +1,4 @@
-//! The effects of stored code on its session: of a routine, trigger, view or block.
+//! The words of stored code: of a routine, trigger, view or block.
 //!
 //! The code is scanned word by word, not parsed. The scan tells what the code may leave, never what
 //! it has left.
@@ -6,48 +6,16 @@
 use std::ops::Range;
 
 use super::token::Token;
-use super::{Lifelong, Names, Suspect, Suspects};
+use super::{CodeEffects, Lifelong, Names, Suspect};
 
 /// The most tokens that are searched for the ends of a call or statement.
 const REACH: usize = 2000;
 
-/// The effects of a body itself, without the routines that it calls.
+/// What the words of a body show.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Code {
-    /// The code has a word that can begin state, or cannot be read. Other clients are protected by
-    /// this field and `sets_names` alone; the others serve the client that runs the code.
-    pub needs_reset: bool,
-    /// MySQL: the code has a SET of a name, which may be that of a system variable.
-    pub sets_names: bool,
-    /// The state that the code may leave, and that a server can be asked about.
-    pub suspects: Suspects,
-    /// Why the code pins its session without a question.
-    pub keeps: Option<Lifelong>,
-    /// The code needs the primary: it may change data, and so fire triggers, or asks for the server's role.
-    pub writes: bool,
-    /// The code's result may depend on a setting or on the role.
-    pub reads_settings: bool,
-    /// PostgreSQL: the settings that the code reads before it sets them. MySQL: the user variables
-    /// that it reads.
-    pub reads: Suspects,
-    /// The code reads the session's last generated id: `lastval()`, `LAST_INSERT_ID()`.
-    pub reads_numbers: bool,
-    /// MySQL: the values of the client's earlier statements that the code reads.
-    pub earlier: super::EarlierValues,
-    /// PostgreSQL: the code sets a custom setting temporarily. The connection never forgets the
-    /// name.
-    pub names_settings: bool,
-    /// PostgreSQL: the code sets a parameter for the rest of the transaction.
-    pub sets_locally: bool,
-    /// PostgreSQL: the code may set `client_min_messages`.
-    pub hides_warnings: bool,
-    /// PostgreSQL: the code lists the connection's prepared statements.
-    pub lists_statements: bool,
-    /// MySQL: the server may report a changed session although the code leaves nothing, as for the
-    /// SET of a local variable or the first read of a user variable.
-    pub causes_report: bool,
-    /// MySQL: a string of the code would begin state if dynamic SQL ran it.
-    pub composes_state: bool,
+    /// The effects of the body itself, without the code that it runs.
+    pub effects: CodeEffects,
     /// The code uses the connection's id, but does not compare it.
     pub stores_id: bool,
     /// The routines that the code may call, in lower case. MySQL: `name` or `schema.name`.
@@ -61,25 +29,18 @@ pub struct Code {
 }
 
 impl Code {
-    /// Notes a reason to pin. Only the first is kept, except that a library's variables always count:
-    /// they concern all dynamic SQL of the database.
-    pub fn keep(&mut self, reason: Lifelong) {
-        if self.keeps.is_none() || reason == Lifelong::Library {
-            self.keeps = Some(reason);
-        }
-    }
-
     /// Whether a session that runs this code may be pinned, or must follow what the code does.
     #[must_use]
     pub fn has_effects(&self) -> bool {
-        self.keeps.is_some()
-            || self.suspects.iter().any(|it| *it != Suspect::Created)
-            || self.reads_numbers
-            || self.names_settings
-            || self.sets_locally
-            || self.hides_warnings
-            || self.lists_statements
-            || self.causes_report
+        let effects = &self.effects;
+        effects.keeps.is_some()
+            || effects.suspects.iter().any(|it| *it != Suspect::Created)
+            || effects.reads_numbers
+            || effects.names_settings
+            || effects.sets_locally
+            || effects.hides_warnings
+            || effects.lists_statements
+            || effects.causes_report
             || self.stores_id
     }
 
@@ -103,7 +64,7 @@ impl Code {
         let start = if call.is(-1, b'.') { -3 } else { -1 };
         let has_operator = call.is(start, b'=') || call.is(3, b'=');
         if has_operator && before.any(|here| COMPARES.contains(&here.word(0))) {
-            self.keep(Lifelong::ConnectionId);
+            self.effects.keep(Lifelong::ConnectionId);
         } else {
             self.stores_id = true;
         }

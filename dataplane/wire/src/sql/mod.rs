@@ -16,6 +16,7 @@
 mod bytes;
 mod class;
 mod code;
+mod code_effects;
 mod collapse;
 mod earlier;
 mod effects;
@@ -48,6 +49,7 @@ mod vectors;
 
 pub use class::{StatementClass, Transaction};
 pub use code::Code;
+pub use code_effects::{CodeEffects, Risk};
 pub use earlier::EarlierValues;
 pub use effects::Effects;
 pub use encoding::Encoding;

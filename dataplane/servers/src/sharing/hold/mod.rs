@@ -213,6 +213,7 @@ impl<D: Dialect> Hold<D> {
             if let Some(catalog) = answered.judged_by {
                 record.begin_with(catalog);
             }
+            record.has_report |= answered.is_reported;
             let statement = answered.statement.map(|it| (it, answered.is_refused));
             record.extend(catalogs, view, answered.schema, statement, false);
         }
@@ -400,6 +401,11 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
     }
     hold.with(|held| {
         held.task = None;
+        while !has_session()
+            && let Some((connection, _)) = held.records.take_suspected()
+        {
+            connection.end(End::Clean);
+        }
         held.wake_if_suspected();
     });
 }

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_observe::stats::CloseReason;
+use quorumsql_wire::sql::Risk;
 
 use crate::sharing::View;
-use crate::sharing::object::Risk;
 use crate::sharing::record::{Finding, Outcome, Record};
 
 /// What the transitions need of a server connection.

@@ -8,7 +8,7 @@ use std::time::Instant;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::CloseReason;
-use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_mysql};
+use quorumsql_wire::sql::{Risk, ScanOptions, StatementFacts, scan_mysql};
 
 use super::records::{Aside, Connection, End, Records};
 use crate::sharing::record::Record;
@@ -145,19 +145,25 @@ fn a_verdict_does_not_take_the_connection_from_a_session_that_may_ask_for_its_id
 }
 
 #[test]
-fn code_that_its_session_has_removed_before_the_verdict_leads_to_a_check() {
-    for (first, second, end) in [
-        ("INSERT INTO t VALUES (1)", "DROP TRIGGER g", None),
-        (CALL, "CREATE OR REPLACE PROCEDURE p() DO 1", None),
-        ("DROP TRIGGER g", CALL, Some(End::Share)),
-        (CALL, "CREATE PROCEDURE q() DO 1", Some(End::Share)),
+fn code_that_is_removed_before_the_verdict_leads_to_a_check() {
+    const WRITE: &str = "INSERT INTO t VALUES (1)";
+    const REPORTS: &str = "BEGIN DECLARE a INT; SET a = 1; END";
+    for case @ (sql, has_report, removals, body, expected) in [
+        (WRITE, true, 1, HARMLESS, Some(Risk::Dynamic)),
+        (WRITE, false, 1, HARMLESS, Some(Risk::None)),
+        (CALL, true, 1, REPORTS, Some(Risk::None)),
+        (WRITE, false, 0, HARMLESS, None),
+        (READ, false, 1, HARMLESS, None),
     ] {
         let mut session = Session::new();
-        session.run(first);
-        let socket = session.run_and_release(second, true);
-        session.verdict(HARMLESS);
-        assert_eq!(socket.end.get(), end, "{first}; {second}");
-        assert_eq!(session.records.take_suspected().is_some(), end.is_none());
+        session.run(sql);
+        session.records.in_use(&session.view).has_report = has_report;
+        session.view.database.borrow().state.lock().removals += removals;
+        let socket = session.run_and_release(READ, true);
+        session.verdict(body);
+        let found = session.records.take_suspected();
+        assert_eq!(found.map(|(_, it)| it.code.risk()), expected, "{case:?}");
+        assert_eq!(socket.end.get(), expected.is_none().then_some(End::Share));
     }
 }
 

@@ -74,8 +74,8 @@ impl SchemaCode {
         let shows_routines = is_certain("EXECUTE") || allow("SELECT", None);
         let is_plain = |Object { code, .. }: &Object| {
             !code.has_effects()
-                && !code.needs_reset
-                && !code.sets_names
+                && !code.effects.needs_reset
+                && !code.effects.sets_names
                 && (shows_routines || code.calls.is_empty())
         };
         let is_inert =
@@ -112,7 +112,7 @@ impl SchemaCode {
 /// Whether a read may write through one of the `objects`, all of whose calls stay among them.
 fn may_write_in_reads(objects: &[Object]) -> bool {
     let mut run_by_reads = (objects.iter()).filter(|object| object.runs == Some(Runs::Always));
-    run_by_reads.any(|Object { code, .. }| code.writes || !code.calls.is_empty())
+    run_by_reads.any(|Object { code, .. }| code.effects.writes || !code.calls.is_empty())
 }
 
 fn other_schemas(object: &Object) -> impl Iterator<Item = NameKey> {
@@ -152,9 +152,9 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
     };
     for Object { schema, code, .. } in &mut objects {
         // Code runs with its definer's privileges, so it reaches objects that no account lists.
-        code.needs_reset |= schemas[&*schema].problem.is_some();
+        code.effects.needs_reset |= schemas[&*schema].problem.is_some();
         if !code.calls.iter().all(|key| is_shown(key)) {
-            code.keep(Lifelong::Unreadable);
+            code.effects.keep(Lifelong::Unreadable);
         }
     }
 
@@ -212,12 +212,10 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
 /// A trigger or view whose text no account may see. A read of such a view may write. A trigger
 /// without a table stands for all that are not even listed.
 fn hidden_object(id: (&str, &str, &str), definition: &Definition<'_>) -> Object {
+    let mut code = Code::default();
+    (code.effects.needs_reset, code.effects.writes) = (true, true);
     Object {
-        code: Code {
-            needs_reset: true,
-            writes: true,
-            ..Code::default()
-        },
+        code,
         ..object(id, definition)
     }
 }
@@ -225,22 +223,22 @@ fn hidden_object(id: (&str, &str, &str), definition: &Definition<'_>) -> Object 
 fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
     let body = definition.text;
     let mut code = read_mysql_code(body.as_bytes(), definition.sql_mode, &definition.parameters);
-    code.writes |= body.is_empty();
+    code.effects.writes |= body.is_empty();
     if body.is_empty() || definition.is_garbled {
-        code.keep(Lifelong::Unreadable);
+        code.effects.keep(Lifelong::Unreadable);
     }
-    let suspects = std::mem::take(&mut code.suspects);
+    let suspects = std::mem::take(&mut code.effects.suspects);
     for mut suspect in suspects.iter().cloned() {
         if let Suspect::Table { schema: own, .. } = &mut suspect
             && own.is_empty()
         {
             // The question is sent in the client's character set.
             if !schema.is_ascii() {
-                code.keep(Lifelong::Name);
+                code.effects.keep(Lifelong::Name);
             }
             *own = schema.into();
         }
-        code.suspects.add(suspect);
+        code.effects.suspects.add(suspect);
     }
     for call in &mut code.calls {
         *call = routine_key(Protocol::Mysql, schema, call);
@@ -248,7 +246,7 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
     let is_routine = matches!(kind, "function" | "procedure");
     // A trigger belongs to an open table, which all connections share with or without a proxy.
     if !is_routine {
-        code.reads = Suspects::default();
+        code.effects.typed_variables = Suspects::default();
     }
     let through = if is_routine { name } else { definition.table };
     // The lexer takes the start of such a name for a number.

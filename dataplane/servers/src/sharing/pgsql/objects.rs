@@ -195,7 +195,7 @@ impl<'r> Row<'r> {
     fn object(&self, carriers: &Carriers) -> Object {
         let code = self.code();
         let is_function = !self.language.is_empty();
-        let is_vouched = self.is_postgis && code.keeps.is_none();
+        let is_vouched = self.is_postgis && code.effects.keeps.is_none();
         let goes_by_type = self.goes_by_type(&code);
         let is_callable = is_function && !(goes_by_type && self.kind == "overload");
         let types: Vec<_> = oids(self.types)
@@ -228,7 +228,12 @@ impl<'r> Row<'r> {
 
     /// The custom settings that the object, which has this `code`, sets or reads by their names.
     fn custom_settings(&self, code: &Code) -> Vec<Box<str>> {
-        let of_text = (code.reads.iter().chain(code.suspects.iter())).filter_map(|it| match it {
+        let of_text = (code
+            .effects
+            .read_settings
+            .iter()
+            .chain(code.effects.suspects.iter()))
+        .filter_map(|it| match it {
             Suspect::Setting(name) => Some(name.clone()),
             _ => None,
         });
@@ -247,7 +252,7 @@ impl<'r> Row<'r> {
     /// and columns, such as `geometry`, and are known to leave nothing themselves.
     fn goes_by_type(&self, code: &Code) -> bool {
         let only_reads = self.kind == "overload" || self.kind == "column" && self.volatility != "v";
-        self.is_postgis && code.keeps.is_none() && only_reads
+        self.is_postgis && code.effects.keeps.is_none() && only_reads
     }
 
     /// An object that leads from the name of such a function to the policies and views of its tables.
@@ -324,20 +329,21 @@ impl<'r> Row<'r> {
             // An alias of a built-in function.
             "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
-            _ => code.keep(Lifelong::Library),
+            _ => code.effects.keep(Lifelong::Library),
         }
         if self.language == "sql" {
             note_pgsql_fields(self.source.as_bytes(), &mut code);
         }
         // Code that pins may do more than its words show.
-        code.lists_statements = code.keeps.is_some() || code.lists_statements && !self.is_postgis;
+        code.effects.lists_statements =
+            code.effects.keeps.is_some() || code.effects.lists_statements && !self.is_postgis;
         if self.language == "sql" && selects_into_table(self.source.as_bytes()) {
-            code.needs_reset = true;
-            code.suspects.add(Suspect::Created);
+            code.effects.needs_reset = true;
+            code.effects.suspects.add(Suspect::Created);
         }
-        code.names_settings |= self.names_settings;
+        code.effects.names_settings |= self.names_settings;
         // A query of a parent table applies no policy of its children, so only writes follow a link.
-        code.writes |= self.kind == "link";
+        code.effects.writes |= self.kind == "link";
         for name in self.builtins.split_whitespace() {
             note_pgsql_call(name, &mut code);
             if READ_BY_STRING.contains(&name) {
@@ -351,9 +357,9 @@ impl<'r> Row<'r> {
     fn note_library(&self, code: &mut Code) {
         note_pgsql_call(self.source, code);
         let is_known = LIBRARIES.split(',').any(|known| known == self.library);
-        code.writes |= self.volatility == "v" && WRITING_LIBRARIES.contains(&self.library);
+        code.effects.writes |= self.volatility == "v" && WRITING_LIBRARIES.contains(&self.library);
         if self.volatility == "v" && !is_known {
-            code.keep(Lifelong::Library);
+            code.effects.keep(Lifelong::Library);
         } else if self.volatility != "i" && (!is_known || SQL_LIBRARIES.contains(&self.library)) {
             code.names.open();
         }

@@ -169,7 +169,7 @@ async fn send_commands(
     }
     // A ping sets `ROW_COUNT()` to 0, as the session's last statement has done.
     let code_may_count =
-        clears_counts && request.traits.is_opaque() || request.verdict.code().earlier.row_count;
+        clears_counts && request.traits.is_opaque() || request.verdict.code.earlier.row_count;
     if code_may_count && state.counts.row_count() == 0 && server.state.row_count != 0 {
         let _pong = server.call(ResponseKind::Simple, &[byte::PING]).await?;
     }

@@ -19,7 +19,7 @@ use crate::worker::session::SessionEntry;
 fn may_run_early(request: &Request) -> bool {
     let is_plain = request.command.runs() && request.is_plain_read() && !request.may_need_index();
     let may_pin = request.may_leave_state()
-        || request.verdict.may_pin()
+        || request.verdict.may_pin
         || request.command.asks_for_cursor(&request.packet);
     is_plain && !may_pin && !request.route.read().is_confined()
 }
@@ -46,7 +46,7 @@ pub(super) fn acquire(
         return Acquired::Pending(None);
     }
     let plan = (&request.route, &request.attempts);
-    let found = core.acquire_early(entry, &request.config, plan, request.verdict.basis());
+    let found = core.acquire_early(entry, &request.config, plan, request.verdict.basis);
     let Some((mut server, early)) = found else {
         return Acquired::Pending(None);
     };
@@ -68,7 +68,7 @@ pub(crate) fn discard(core: &MysqlCore, running: RunningRequest) -> Request {
     let skip = async move |server: &mut PooledConnection<Mysql>| {
         skip_answer(server, scanner).await.is_some()
     };
-    let terms = (request.verdict.basis(), EARLY_DISCARD_LIMIT);
+    let terms = (request.verdict.basis, EARLY_DISCARD_LIMIT);
     core.discard_answers(server, terms, skip, core.account.killer(&core.ctx));
     request
 }

@@ -43,7 +43,7 @@ fn needs_this_connection(
     const UNSEEN_CODE: Effects = Effects::EXECUTE_TEXT.with(Effects::AMBIGUOUS);
     // A routine that reads the previous statement's counts pins its session.
     let routine_may_read_counts = request.traits.is_opaque()
-        && (request.verdict.pin().is_some() || request.verdict.may_pin())
+        && (request.verdict.pin.is_some() || request.verdict.may_pin)
         && (request.on_held || server.is_reserved() || state.counts.has_own_count(server));
     let pins = state.affinity.pins;
     pins.is_hard()

@@ -8,9 +8,8 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::{Backend, Mysql};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::pipelining::{Answer, MAX_REQUEST, PlainRead, QueuedRead};
-use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::mysql::ResponseScanner;
-use quorumsql_wire::sql::FoundRows;
+use quorumsql_wire::sql::{CodeEffects, FoundRows};
 
 use super::connection::HeldServer;
 use crate::frontend::mysql::MysqlCore;
@@ -135,9 +134,9 @@ pub(crate) fn judge_for_pipeline(
     let is_plain = is_whole
         && request.is_plain_read()
         && request.traits.effects.is_empty()
-        && *request.verdict.code() == CodeEffects::default()
+        && request.verdict.code == CodeEffects::default()
         && !request.may_leave_state()
-        && !request.verdict.may_pin()
+        && !request.verdict.may_pin
         && !request.may_need_index()
         && request.facts.found_rows == FoundRows::Returned
         && request.packet.raw().len() <= MAX_REQUEST;
@@ -148,12 +147,7 @@ pub(crate) fn judge_for_pipeline(
         && !client.entry.is_fast_forward();
     if is_plain && is_stateless {
         let plan = (&*request.config, &request.attempts);
-        core.confirm_plain(
-            &mut request.read,
-            plan,
-            request.verdict.basis(),
-            &client.link,
-        );
+        core.confirm_plain(&mut request.read, plan, request.verdict.basis, &client.link);
     } else {
         request.read = None;
     }

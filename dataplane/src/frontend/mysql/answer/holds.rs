@@ -4,10 +4,10 @@
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::VARIABLE_HOLDS;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed};
-use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::sql::{
-    Effects, PreparedCommand, PreparedSource, TextRisk, prepared_commands, user_variables,
+    CodeEffects, Effects, PreparedCommand, PreparedSource, TextRisk, prepared_commands,
+    user_variables,
 };
 
 use crate::frontend::mysql::request::{OF_PREPARED, Request};

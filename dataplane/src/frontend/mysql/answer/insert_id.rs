@@ -79,7 +79,7 @@ pub(crate) fn to_restore(state: &SessionState, server: &Backend, request: &Reque
         || sent.effects.contains(Effects::EXECUTE_TEXT)
         || sent.is_opaque()
         || sent.hides_insert_id()
-        || request.verdict.code().may_read_numbers()
+        || request.verdict.code.may_read_numbers()
         || request.may_run_unjudged_code() && !request.facts.needs_row_count
         || state.insert_id.is_read_with_counts && sent.class == StatementClass::Write;
     let is_lost = id != 0 && request.command.runs() && !server.state.has_insert_id && needs_it;
@@ -87,7 +87,7 @@ pub(crate) fn to_restore(state: &SessionState, server: &Backend, request: &Reque
     // goes without the id, unless it names the id and the connection has none of its own.
     let must_keep_counts = || {
         let has_own_id = state.affinity.insert_id != InsertId::Unchanged;
-        let earlier = request.verdict.code().earlier;
+        let earlier = request.verdict.code.earlier;
         let code_reads_only_count = earlier.row_count && !earlier.insert_id && !names_id;
         code_reads_only_count
             || request.on_held
@@ -117,7 +117,7 @@ fn reads_lost_insert_id(state: &SessionState, request: &Request) -> bool {
     if !request.command.runs() || asks_about_last {
         return false;
     }
-    request.verdict.code().may_read_numbers()
+    request.verdict.code.may_read_numbers()
         || effects.contains(Effects::EXECUTE_TEXT)
         || effects.contains(Effects::LAST_INSERT_ID) && text_reads_id(state, request)
 }

@@ -120,9 +120,10 @@ impl MysqlSession {
             self.end_request(&running.request, RowCounts::default());
             return Next::End;
         }
+        let is_reported = changed.untracked;
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
             changed.untracked =
-                changed.untracked && is_pinned_by_report(state.texts(), core, server, request);
+                is_reported && is_pinned_by_report(state.texts(), core, server, request);
             let has_begun = settle::note_affinity(state, server, request, answer, failed, changed);
             if has_begun {
                 client.entry.begin_transaction(core.ctx.ticker());
@@ -145,7 +146,14 @@ impl MysqlSession {
             state.counts.note_internal_select(&mut state.affinity.count);
         }
         settle::note_prepared(state, server, request, answer);
-        (self.suspicion).follow_answer(state, core, &client.entry, server, request, answer);
+        (self.suspicion).follow_answer(
+            state,
+            core,
+            &client.entry,
+            server,
+            request,
+            (answer, is_reported),
+        );
         if request.cache.is_used() {
             cache::store_result(state, core, client.capabilities, &mut request.cache, answer);
         }

@@ -192,7 +192,7 @@ pub(super) fn note_affinity(
     let has_begun = is_open && (!affinity.pins.in_transaction() || sent.ends_transaction());
     let keeps_row_locks = affinity.has_row_locks && !has_begun && !request.facts.ends;
     affinity.has_row_locks =
-        keeps_row_locks || request.facts.leaves_locks || request.verdict.calls_write();
+        keeps_row_locks || request.facts.leaves_locks || request.verdict.calls_write;
     affinity.note_transaction(is_open);
     let uncalled = uncalled_effects(request, answer);
     let effects = sent.effects.without(uncalled);

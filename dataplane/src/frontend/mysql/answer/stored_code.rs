@@ -11,9 +11,9 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::held::{MissingPrivilege, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::{PooledConnection, Residue};
-use quorumsql_servers::sharing::{Answered, CodeEffects, View, only_defines};
+use quorumsql_servers::sharing::{Answered, View, only_defines};
 use quorumsql_wire::mysql::scanner::ServerResponse;
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
+use quorumsql_wire::sql::{CodeEffects, Effects, StatementClass, StatementFacts, Suspect};
 
 use super::check::hold_variable;
 use super::holds::{HOLDING, follow_dynamic_sql, note_strings};
@@ -42,9 +42,9 @@ impl Suspicion {
         entry: &SessionGuard,
         server: &mut PooledConnection<Mysql>,
         request: &Request,
-        answer: &ServerResponse,
+        (answer, is_reported): (&ServerResponse, bool),
     ) {
-        let code = request.verdict.code();
+        let code = &request.verdict.code;
         // These errors occur before the statement starts.
         let is_refused = || {
             let kind = answer.error.as_ref().map(|error| error.kind());
@@ -54,7 +54,7 @@ impl Suspicion {
             kind.is_some_and(is_refusal) && request.facts.statements == 1
         };
         let pin = pin_of(request);
-        if pin != request.verdict.pin() {
+        if pin != request.verdict.pin {
             server.state.residue = Residue::of(&core.owner);
         }
         if let Some(pin) = pin {
@@ -70,12 +70,13 @@ impl Suspicion {
             }
         }
 
-        if let Some(view) = core.lookup.outdated_view(request.verdict.basis()) {
+        if let Some(view) = core.lookup.outdated_view(request.verdict.basis) {
             let answered = Answered {
                 schema: state.texts().schema_of(request),
                 statement: pin.is_none().then_some(&request.facts),
                 is_refused: request.traits.is_opaque() && is_refused(),
-                judged_by: request.verdict.provisional_catalog(),
+                is_reported: is_reported && !explains_report(request),
+                judged_by: request.verdict.provisional_catalog.as_ref(),
             };
             (core.hold).record_answered(&core.ctx.catalogs, &view, server, &answered);
         }
@@ -126,9 +127,11 @@ impl Suspicion {
         if is_between_statements
             && let Some((mut connection, finding)) = core.hold.take_suspected(entry.holder())
         {
+            // The reset then tells the session if code that no read has seen had taken a lock.
+            connection.state.leave(Leftovers::OfSession);
             connection.state.residue = Residue::of(&core.owner);
             self.suspect(state, &finding.code, &finding.statement);
-            if let Some(pin) = finding.code.pin() {
+            if let Some(pin) = Pin::of_code(&finding.code) {
                 pin_by_code(&mut state.affinity, pin, &finding.code, &finding.statement);
             }
             let affinity = &mut state.affinity;
@@ -187,7 +190,7 @@ impl Suspicion {
 }
 
 fn is_judged_again(request: &Request) -> bool {
-    request.verdict.basis().is_provisional() && !request.facts.has_ddl
+    request.verdict.basis.is_provisional() && !request.facts.has_ddl
 }
 
 /// The pin that the request's stored code causes now. A routine that DDL has changed during a read looks
@@ -195,17 +198,22 @@ fn is_judged_again(request: &Request) -> bool {
 #[inline]
 fn pin_of(request: &Request) -> Option<Pin> {
     let is_put_off = || {
-        request.verdict.code().is_unreadable()
+        request.verdict.code.is_unreadable()
             && (is_judged_again(request) || only_defines(&request.facts))
     };
-    request.verdict.pin().filter(|_| !is_put_off())
+    request.verdict.pin.filter(|_| !is_put_off())
+}
+
+/// Whether the request or its known code makes a server report a change that is no state: the first
+/// read of a user variable if there is a binary log, or MariaDB's SET STATEMENT, in which drivers wrap
+/// a statement that has a time limit.
+fn explains_report(request: &Request) -> bool {
+    const REPORTED: Effects = Effects::SETS_FOR_ITSELF.with(Effects::NAMES_USER_VARIABLE);
+    request.verdict.code.causes_report || request.traits.effects.intersects(REPORTED)
 }
 
 /// Whether the session is pinned by a state change that the server reports but the statement's
 /// text does not show.
-///
-/// Servers also report changes that are not session state, such as the first read of a user
-/// variable if there is a binary log.
 #[cold]
 pub(crate) fn is_pinned_by_report(
     texts: Texts<'_>,
@@ -226,20 +234,17 @@ pub(crate) fn is_pinned_by_report(
     if has_call && request.traits.is_opaque() && is_proved {
         return false;
     }
-    // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
-    // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
     let effects = request.traits.effects;
     // The verdict will name the state of stored code. Any other state ends with the reset.
-    let is_unjudged = request.verdict.basis().is_provisional() && request.may_run_unjudged_code();
+    let is_unjudged = request.verdict.basis.is_provisional() && request.may_run_unjudged_code();
     if is_unjudged {
         server.state.residue = Residue::of(&core.owner);
     }
-    let is_explained = request.verdict.code().causes_report
-        || is_unjudged
-        || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
+    let is_explained = is_unjudged || explains_report(request);
     // The session follows its variables and its PREPAREs itself. A call needs the proof above.
     let is_followed = effects.intersects(HOLDING) && !(has_call && request.traits.is_opaque());
     let is_explained = is_explained && request.traits.is_single_plain() || is_followed;
+    // Only in an unverified schema can the report stand for an unseen trigger too.
     if is_explained && pin_of(request).is_none() {
         let is_verified = |view: Rc<View>| view.catalog().hides_nothing(schema, &request.facts);
         let may_run_code = request.facts.names_table

@@ -335,7 +335,7 @@ pub(crate) fn end_mirror(
         assume_write(&request.config.mysql, plan, server.hostgroup);
     }
     let copy = MysqlCopy::of(state, request, &capture.plan);
-    let leaves_state = request.may_leave_state() || request.verdict.basis().is_provisional();
+    let leaves_state = request.may_leave_state() || request.verdict.basis.is_provisional();
     mirror.submit(
         core.scope(),
         &core.account,

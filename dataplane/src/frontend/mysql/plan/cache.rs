@@ -145,7 +145,7 @@ pub(crate) fn store_result(
 
 /// Looks for the result of a judged request.
 pub(crate) fn look_up(core: &MysqlCore, request: &mut Request) -> CacheLookup {
-    let may_have_effects = request.verdict.pin().is_some();
+    let may_have_effects = request.verdict.pin.is_some();
     let Request {
         cache,
         config,

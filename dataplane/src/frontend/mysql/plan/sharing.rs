@@ -9,9 +9,9 @@ use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::{
-    Basis, Catalog, CatalogWait, CodeEffects, MAX_WAIT, ReadRisk, View, removes_code,
+    Basis, Catalog, CatalogWait, MAX_WAIT, ReadRisk, View, removes_code,
 };
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::{CodeEffects, Effects, StatementClass};
 
 use crate::frontend::mysql::MysqlCore;
 use crate::frontend::mysql::acquire::connection::HeldServer;
@@ -33,49 +33,20 @@ pub(crate) struct Verdict {
     is_done: bool,
     /// The request has waited for the catalog, and does not wait again.
     has_waited: bool,
-    basis: Basis,
+    pub(crate) basis: Basis,
     /// The catalog, if the basis is provisional.
-    catalog: Option<Arc<Catalog>>,
-    may_pin: bool,
-    pin: Option<Pin>,
-    calls_write: bool,
-    code: CodeEffects,
+    pub(crate) provisional_catalog: Option<Arc<Catalog>>,
+    /// A verdict that has not come yet may pin the session.
+    pub(crate) may_pin: bool,
+    /// Why stored code pins the session after the request.
+    pub(crate) pin: Option<Pin>,
+    /// The statement calls a routine that may write.
+    pub(crate) calls_write: bool,
+    /// The effects of the stored code that the request may run.
+    pub(crate) code: CodeEffects,
 }
 
 impl Verdict {
-    #[inline]
-    pub(crate) fn basis(&self) -> Basis {
-        self.basis
-    }
-
-    pub(crate) fn provisional_catalog(&self) -> Option<&Arc<Catalog>> {
-        self.catalog.as_ref()
-    }
-
-    /// Whether a verdict that has not come yet may pin the session.
-    #[inline]
-    pub(crate) fn may_pin(&self) -> bool {
-        self.may_pin
-    }
-
-    /// Why stored code pins the session after the request.
-    #[inline]
-    pub(crate) fn pin(&self) -> Option<Pin> {
-        self.pin
-    }
-
-    /// Whether the statement calls a routine that may write.
-    #[inline]
-    pub(crate) fn calls_write(&self) -> bool {
-        self.calls_write
-    }
-
-    /// The effects of the stored code that the request may run.
-    #[inline]
-    pub(crate) fn code(&self) -> &CodeEffects {
-        &self.code
-    }
-
     /// Has the request judged again on its next pass.
     pub(crate) fn reopen(&mut self) {
         self.is_done = false;
@@ -175,8 +146,8 @@ impl Judge<'_> {
         request.verdict.calls_write =
             calls.writes && !request.facts.calls_only_vectors || request.writes_implicitly();
         request.verdict.code = view.catalog().judge(schema, &request.facts, calls);
-        request.verdict.pin = request.verdict.code.pin();
-        request.verdict.catalog =
+        request.verdict.pin = Pin::of_code(&request.verdict.code);
+        request.verdict.provisional_catalog =
             (request.verdict.basis.is_provisional()).then(|| view.keep_catalog());
         if view.catalog().reads_may_pin(schema) && opens_transaction(self.state, request) {
             self.move_to_writer(request);

@@ -23,7 +23,7 @@ pub(crate) enum Mark {
 /// ends.
 #[inline]
 pub(crate) fn mark(owner: &Owner, server: &mut Backend, request: &Request) -> Mark {
-    let code = request.verdict.code();
+    let code = &request.verdict.code;
     let keeps_types = !code.typed_variables.is_empty() && server.state.product == Product::Mysql;
     server.state.has_typed_variables |= keeps_types;
     // The text of a client's EXECUTE is code that no catalog has judged.

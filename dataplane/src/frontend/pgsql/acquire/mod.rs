@@ -282,7 +282,7 @@ impl Acquiring<'_> {
             if let Some(server) = self.server.as_deref_mut() {
                 server.conn.mark_if(true, &self.core.owner);
                 server.suspect(self.core, &finding.code.suspects, Some(&finding.statement));
-                server.pins.join(PinSet::of(finding.code.pin().as_slice()));
+                (server.pins).join(PinSet::of(Pin::of_code(&finding.code).as_slice()));
                 server.note_found_pins(self.core);
             }
         }

@@ -12,9 +12,8 @@ use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::pending::TextEffects;
 use quorumsql_servers::backend::pgsql::{Login, PgBackend, Pgsql};
 use quorumsql_servers::pool::{Dialect as _, PoolKey, PooledConnection};
-use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::frontend::Bind;
-use quorumsql_wire::sql::{SessionChange, StatementFacts, Suspect};
+use quorumsql_wire::sql::{CodeEffects, SessionChange, StatementFacts, Suspect};
 
 /// Most pool keys whose names one worker remembers.
 const MAX_KEYS: usize = 1024;

@@ -9,9 +9,9 @@ use quorumsql_config::{ProtocolConfig, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, ReadRisk, SequenceUse, View};
+use quorumsql_servers::sharing::{Basis, CatalogSource, ReadRisk, SequenceUse, View};
 use quorumsql_wire::sql::StatementClass::Transaction;
-use quorumsql_wire::sql::{Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
+use quorumsql_wire::sql::{CodeEffects, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
 use super::names::add_names_of_code;
 use crate::frontend::pgsql::attached::{AttachedServer, is_in_batch};
@@ -224,7 +224,7 @@ impl Judge<'_> {
             }
             None => catalog.judge_plan(&Names::default(), calls),
         };
-        verdict.pin = all.pin();
+        verdict.pin = Pin::of_code(&all);
         verdict.needs_reset = all.needs_reset;
         verdict.lists_statements = all.lists_statements
             || verdict

@@ -11,9 +11,9 @@ use quorumsql_servers::backend::pgsql::pending::{OnSuccess, TextEffects};
 use quorumsql_servers::backend::pgsql::settings::changes_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, may_remove_code};
+use quorumsql_servers::sharing::{Basis, CatalogSource, may_remove_code};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{CodeEffects, Effects, SessionChange, StatementClass, StatementFacts};
 
 use crate::frontend::pgsql::attached::AttachedServer;
 use crate::frontend::pgsql::connection::Connection;
@@ -81,7 +81,8 @@ impl AttachedServer {
             && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
         {
             let judgement = (view.catalog()).judge_plan(&facts.names, CodeEffects::default());
-            self.pins.add_if(Pin::StoredCode, judgement.pin().is_some());
+            self.pins
+                .add_if(Pin::StoredCode, judgement.lifelong().is_some());
             self.conn.mark_if(judgement.needs_reset, &core.owner);
             self.suspect(core, &judgement.suspects, None);
             if judgement.names_settings {
@@ -120,7 +121,7 @@ impl AttachedServer {
             if may_remove_code(text) {
                 self.transaction.schema.note_removal();
             }
-            if judgement.pin().is_none() && !is_declared_stateless {
+            if judgement.lifelong().is_none() && !is_declared_stateless {
                 (core.hold).record(&core.ctx.catalogs, &view, &mut self.conn, "", [text], false);
             }
         }
@@ -228,7 +229,7 @@ impl AttachedServer {
         }
         let is_unfollowed = changes.contains(&SessionChange::Unfollowed);
         pins.add_if(Pin::Set, is_unfollowed && !is_declared_stateless);
-        if let Some(pin) = judgement.pin().filter(|pin| !self.pins.has(*pin)) {
+        if let Some(pin) = Pin::of_code(judgement).filter(|pin| !self.pins.has(*pin)) {
             pins.add(pin);
         }
         pins

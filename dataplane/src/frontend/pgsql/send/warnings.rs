@@ -12,11 +12,10 @@ use quorumsql_servers::backend::pgsql::MESSAGE_LEVEL;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{
-    Effects, SessionChange, SettingValue, StatementClass, StatementFacts, Suspect, Transaction,
-    quote,
+    CodeEffects, Effects, SessionChange, SettingValue, StatementClass, StatementFacts, Suspect,
+    Transaction, quote,
 };
 
 use crate::frontend::pgsql::changes::ChangedSettings;
@@ -83,7 +82,7 @@ impl Warnings {
         };
         let sets_any = text.effects.contains(Effects::SET_CONFIG)
             && changes.contains(&SessionChange::Unfollowed);
-        let is_unread = code.pin().is_some() || code.suspects.has(&Suspect::Anything);
+        let is_unread = code.lifelong().is_some() || code.suspects.has(&Suspect::Anything);
         if code.hides_warnings || is_unread || sets_any {
             self.hiding = Hiding::WhileKept;
         } else if changes.iter().any(raises) {

@@ -18,16 +18,16 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
     let mut lexer = lexer(body, sql_mode);
     let words = Word::all(body, || (lexer.next(), lexer.span()));
     if lexer.is_ambiguous() {
-        reader.code.keep(Lifelong::Unreadable);
+        reader.keep(Lifelong::Unreadable);
     }
     Cursor::all(&words).for_each(|here| reader.on_token(here));
     if reader.sets_next_transaction {
-        reader.code.keep(Lifelong::Setting);
+        reader.keep(Lifelong::Setting);
     }
     let strings = composed::strings(body, &options(sql_mode));
     dynamic::note_dynamic_sql(&words, &strings, &mut reader.code);
-    plain::note_words(&words, &mut reader.code);
-    reader.code.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
+    plain::note_words(&words, &mut reader.code.effects);
+    reader.code.effects.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
     reader.code.schemas = named_schemas(&words);
     reader.code.finished()
 }
@@ -131,7 +131,7 @@ impl Reader {
             (Token::SystemVariable(scope, _), ..) if scope.eq_ignore_ascii_case(b"global") => {}
             (Token::SystemVariable(_, name), ..) => self.setting(&lower(name)),
             (_, Some("new" | "old"), _) if here.is(1, b'.') => {}
-            (_, Some(name), _) if self.is_local(name) => self.code.causes_report = true,
+            (_, Some(name), _) if self.is_local(name) => self.code.effects.causes_report = true,
             // The second item of SET TRANSACTION.
             (_, Some("read" | "isolation" | "global"), _) => {}
             (_, Some("transaction"), _) => self.sets_next_transaction = true,
@@ -140,7 +140,7 @@ impl Reader {
                 self.setting("transaction_read_only");
             }
             (_, Some("session" | "local"), Some(name)) | (_, Some(name), _) => self.setting(name),
-            (_, None, _) => self.code.keep(Lifelong::Setting),
+            (_, None, _) => self.keep(Lifelong::Setting),
         }
     }
 
@@ -151,20 +151,20 @@ impl Reader {
     }
 
     fn setting(&mut self, name: &str) {
-        self.code.causes_report = true;
+        self.code.effects.causes_report = true;
         match name {
             // Each response shows the first, and a server restores the second when the code ends.
             "autocommit" | "sql_mode" => {}
             // Unless it is set, its value is the present time.
-            "timestamp" => self.code.keep(Lifelong::Setting),
-            _ if optional_setting(name).is_none() => self.code.keep(Lifelong::Setting),
-            _ => self.code.suspects.add(Suspect::Setting(name.into())),
+            "timestamp" => self.keep(Lifelong::Setting),
+            _ if optional_setting(name).is_none() => self.keep(Lifelong::Setting),
+            _ => self.suspect(Some(Suspect::Setting(name.into()))),
         }
     }
 
     /// A read leaves nothing, and finds the session's own value.
     fn user_variable(&mut self, here: Cursor<'_>) {
-        self.code.causes_report = true;
+        self.code.effects.causes_report = true;
         let is_condition = here.is(-1, b'(')
             || matches!(
                 here.word(-1),
@@ -176,15 +176,19 @@ impl Reader {
         if is_target || here.is(1, b'=') && !is_condition {
             self.suspect(plain(name.as_bytes()).map(Suspect::Variable));
         } else {
-            self.code.reads.add(Suspect::Variable(name.into()));
+            (self.code.effects.typed_variables).add(Suspect::Variable(name.into()));
         }
+    }
+
+    fn keep(&mut self, reason: Lifelong) {
+        self.code.effects.keep(reason);
     }
 
     /// Notes state that a server can show only by its name. `None` stands for a name that is not plain.
     fn suspect(&mut self, suspect: Option<Suspect>) {
         match suspect {
-            Some(suspect) => self.code.suspects.add(suspect),
-            None => self.code.keep(Lifelong::Name),
+            Some(suspect) => self.code.effects.suspects.add(suspect),
+            None => self.keep(Lifelong::Name),
         }
     }
 
@@ -211,7 +215,7 @@ impl Reader {
         if is_qualified {
             // MariaDB's Oracle mode: `sequence.nextval`.
             if matches!(name, "nextval" | "currval") {
-                self.code.keep(Lifelong::OtherState);
+                self.keep(Lifelong::OtherState);
             }
         } else if here.is(1, b':') && here.is(2, b'=') && !self.locals.contains(name) {
             self.setting(name);
@@ -224,24 +228,22 @@ impl Reader {
         match name {
             "get_lock" => self.suspect(lock(here)),
             // The session may be pinned by this lock.
-            "release_lock" => self.code.suspects.extend(lock(here)),
-            "service_get_read_locks" | "service_get_write_locks" => {
-                self.code.keep(Lifelong::Library)
-            }
+            "release_lock" => self.code.effects.suspects.extend(lock(here)),
+            "service_get_read_locks" | "service_get_write_locks" => self.keep(Lifelong::Library),
             "connection_id" | "ps_current_thread_id" => self.code.note_connection_id(here),
-            "nextval" | "setval" | "lastval" => self.code.keep(Lifelong::OtherState),
+            "nextval" | "setval" | "lastval" => self.keep(Lifelong::OtherState),
             // A server restores the id after a function or trigger, and the session reads it after a
             // CALL.
             "last_insert_id" if !here.is(2, b')') => self.inserts = true,
             "last_insert_id" if !self.has_inserted => {
-                self.code.earlier.insert_id = true;
-                self.code.reads_numbers = true;
+                self.code.effects.earlier.insert_id = true;
+                self.code.effects.reads_numbers = true;
             }
             "row_count" | "found_rows" if !self.has_counted => {
-                self.code.earlier.row_count |= name == "row_count";
-                self.code.earlier.found_rows |= name == "found_rows";
-                self.code.reads_numbers = true;
-                self.code.keep(Lifelong::EarlierResult);
+                self.code.effects.earlier.row_count |= name == "row_count";
+                self.code.effects.earlier.found_rows |= name == "found_rows";
+                self.code.effects.reads_numbers = true;
+                self.keep(Lifelong::EarlierResult);
             }
             _ => {}
         }
@@ -256,7 +258,8 @@ impl Reader {
             "update" if before == "for" => {}
             "insert" | "replace" | "update" | "delete" | "load" => {
                 self.inserts |= word == "insert";
-                (self.clause, self.counts, self.code.writes) = (Clause::Columns, true, true);
+                (self.clause, self.counts) = (Clause::Columns, true);
+                self.code.effects.writes = true;
             }
             "signal" | "resignal" => self.clause = Clause::Columns,
             "select" => self.counts = true,
@@ -272,30 +275,28 @@ impl Reader {
                 self.clause = Clause::Other
             }
             "start" if here.word(1) == "transaction" => self.sets_next_transaction = false,
-            "create" | "alter" | "drop" | "truncate" => self.code.writes = true,
+            "create" | "alter" | "drop" | "truncate" => self.code.effects.writes = true,
             // The table may be temporary, and keeps the connection under its new name.
             "rename" | "to" | "as" if word == "rename" || self.clause == Clause::Rename => {
-                (self.clause, self.code.writes) = (Clause::Rename, true);
+                (self.clause, self.code.effects.writes) = (Clause::Rename, true);
                 if !matches!(here.word(1), "table" | "to" | "as" | "column") {
-                    self.code.suspects.extend(table(here.after(1)));
+                    self.code.effects.suspects.extend(table(here.after(1)));
                 }
             }
             // The session may be pinned by this table.
             "temporary" if before == "drop" => {
-                self.code.causes_report = true;
-                self.code.suspects.extend(temporary_table(here));
+                self.code.effects.causes_report = true;
+                self.code.effects.suspects.extend(temporary_table(here));
             }
             "temporary" if matches!(before, "create" | "replace") => {
-                self.code.causes_report = true;
+                self.code.effects.causes_report = true;
                 self.suspect(temporary_table(here));
             }
             "handler" if here.word(2) == "open" || here.is(2, b'.') && here.word(4) == "open" => {
-                self.code.keep(Lifelong::OtherState)
+                self.keep(Lifelong::OtherState)
             }
-            "xa" | "backup" if begins_statement(here) => self.code.keep(Lifelong::OtherState),
-            "value" if matches!(before, "next" | "previous") => {
-                self.code.keep(Lifelong::OtherState)
-            }
+            "xa" | "backup" if begins_statement(here) => self.keep(Lifelong::OtherState),
+            "value" if matches!(before, "next" | "previous") => self.keep(Lifelong::OtherState),
             _ => {}
         }
     }
@@ -341,9 +342,10 @@ fn plain(name: &[u8]) -> Option<Box<str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::CodeEffects;
 
-    fn read(body: &str) -> Code {
-        read_mysql_code(body.as_bytes(), "", &["Result"])
+    fn read(body: &str) -> CodeEffects {
+        read_mysql_code(body.as_bytes(), "", &["Result"]).effects
     }
 
     #[test]
@@ -443,11 +445,11 @@ mod tests {
 
     #[test]
     fn calls_and_schemas_are_noted() {
-        let code =
-            read("BEGIN CALL P; INSERT INTO audit.log (a) VALUES (Lib.f(1), g(), abs(1)); END");
+        let body = b"BEGIN CALL P; INSERT INTO audit.log (a) VALUES (Lib.f(1), g(), abs(1)); END";
+        let code = read_mysql_code(body, "", &[]);
         assert_eq!(code.calls, ["g".into(), "lib.f".into(), "p".into()]);
         assert_eq!(code.qualifiers, ["audit".into(), "lib".into()]);
-        assert!(code.writes && !code.reads_numbers);
+        assert!(code.effects.writes && !code.effects.reads_numbers);
         assert!(read("SELECT LAST_INSERT_ID()").reads_numbers);
         assert!(read("RETURN @@global.read_only").writes && !read("RETURN @@port").writes);
     }

@@ -7,7 +7,7 @@ use crate::sql::{Lifelong, Suspect};
 
 /// Notes the dynamic SQL of a body, and what the body's `strings` can do in a composed statement.
 pub(super) fn note_dynamic_sql(words: &[Word<'_>], strings: &[Text], code: &mut Code) {
-    code.composes_state = strings.iter().any(|text| text.risk() == TextRisk::State);
+    code.effects.composes_state = strings.iter().any(|text| text.risk() == TextRisk::State);
     let mut is_dynamic = false;
     for here in Cursor::all(words) {
         let stays_within_call = match here.word(0) {
@@ -21,13 +21,13 @@ pub(super) fn note_dynamic_sql(words: &[Word<'_>], strings: &[Text], code: &mut 
         };
         is_dynamic = true;
         if !stays_within_call {
-            code.keep(Lifelong::DynamicSql);
+            code.effects.keep(Lifelong::DynamicSql);
         }
     }
     if is_dynamic {
-        code.suspects.add(Suspect::Anything);
-        code.writes = true;
-        code.causes_report = true;
+        code.effects.suspects.add(Suspect::Anything);
+        code.effects.writes = true;
+        code.effects.causes_report = true;
         code.names.open();
         code.calls.extend(strings.iter().flat_map(Text::calls));
         (code.qualifiers).extend(strings.iter().flat_map(Text::qualifiers));
@@ -73,7 +73,7 @@ mod tests {
             "BEGIN PREPARE s FROM 'DELETE FROM t'; EXECUTE s; END",
             "BEGIN IF a THEN PREPARE s FROM q; END IF; EXECUTE s; DROP PREPARE s; END",
         ] {
-            let code = read(body);
+            let code = read(body).effects;
             assert!(code.suspects.has(&Suspect::Anything), "{body}");
             assert!(code.keeps.is_none() && !code.composes_state, "{body}");
         }
@@ -86,13 +86,21 @@ mod tests {
             "BEGIN EXECUTE s; END",
             "BEGIN IF @is_ready IS NULL THEN PREPARE s FROM 'SELECT 1'; END IF; EXECUTE s; END",
         ] {
-            assert_eq!(read(body).keeps, Some(Lifelong::DynamicSql), "{body}");
+            assert_eq!(
+                read(body).effects.keeps,
+                Some(Lifelong::DynamicSql),
+                "{body}"
+            );
         }
     }
 
     #[test]
     fn the_strings_of_a_caller_count_too() {
-        assert!(read("CALL run(CONCAT('CREATE TEMPORARY TABLE ', name))").composes_state);
+        assert!(
+            read("CALL run(CONCAT('CREATE TEMPORARY TABLE ', name))")
+                .effects
+                .composes_state
+        );
         assert_eq!(read("EXECUTE IMMEDIATE 'DO f()'").calls, ["f".into()]);
     }
 }

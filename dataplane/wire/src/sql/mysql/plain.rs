@@ -4,7 +4,8 @@
 //! No word tells `SET name` of a system variable from that of a local one. The server's session
 //! tracking does, so such a SET is only noted.
 
-use crate::sql::code::{Code, Cursor, Word};
+use crate::sql::CodeEffects;
+use crate::sql::code::{Cursor, Word};
 use crate::sql::token::Token;
 
 /// The functions that count.
@@ -29,7 +30,7 @@ enum Lead {
 }
 
 /// Sets the code's `needs_reset` and `sets_names`.
-pub(super) fn note_words(words: &[Word<'_>], code: &mut Code) {
+pub(super) fn note_words(words: &[Word<'_>], code: &mut CodeEffects) {
     let mut lead = Lead::Other;
     let mut depth = 0_u32;
     for here in Cursor::all(words) {
@@ -112,7 +113,7 @@ mod tests {
     fn judge(body: &str) -> (bool, bool) {
         let mut lexer = Lexer::new(body.as_bytes(), true, false);
         let words = Word::all(body.as_bytes(), || (lexer.next(), lexer.span()));
-        let mut code = Code::default();
+        let mut code = CodeEffects::default();
         note_words(&words, &mut code);
         (code.needs_reset, code.sets_names)
     }

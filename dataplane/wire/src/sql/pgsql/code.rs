@@ -6,7 +6,7 @@ use super::questions::{asks_role, is_role_parameter};
 use super::{SessionChange, composed, functions, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
-use crate::sql::{Effects, Lifelong, Suspect};
+use crate::sql::{CodeEffects, Effects, Lifelong, Suspect};
 
 /// Statements that change data.
 const WRITES: &[&str] = &[
@@ -49,14 +49,14 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
     let words = read(body, Source::Body, &mut code);
     let is_level = |word: &[u8]| word.eq_ignore_ascii_case(b"client_min_messages");
     let mut parts = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
-    code.hides_warnings |= parts.any(is_level);
+    code.effects.hides_warnings |= parts.any(is_level);
     code.names = super::names::of_body(body);
     let inserts = |here| composed::insert(here).is_some();
-    if code.suspects.has_dynamic_sql() || Cursor::all(&words).any(inserts) {
+    if code.effects.suspects.has_dynamic_sql() || Cursor::all(&words).any(inserts) {
         code.names.open();
     }
     // A computed name may be `pg_prepared_statements`.
-    code.lists_statements |= code.suspects.has(&Suspect::Anything)
+    code.effects.lists_statements |= code.effects.suspects.has(&Suspect::Anything)
         || code.names.keys().is_none()
             && (composed::texts(&words).iter()).any(|text| composed::reads_table(text));
     code.finished()
@@ -77,31 +77,31 @@ pub fn note_pgsql_fields(body: &[u8], code: &mut Code) {
 
 /// Notes the effects of the built-in function `name`, if there is one. The arguments are not known.
 pub fn note_pgsql_call(name: &str, code: &mut Code) {
-    code.needs_reset |= plain::is_stateful(name);
-    code.reads_settings |= matches!(
+    code.effects.needs_reset |= plain::is_stateful(name);
+    code.effects.reads_settings |= matches!(
         name,
         "current_setting" | "current_schema" | "current_schemas" | "current_user" | "pg_has_role"
     ) || name.starts_with("show_config_by_name");
     let effects = functions::lookup(name.as_bytes()).map_or(Effects::NONE, |call| {
-        code.writes |= call.writes && !call.effects.contains(Effects::SET_CONFIG);
+        code.effects.writes |= call.writes && !call.effects.contains(Effects::SET_CONFIG);
         call.effects
     });
-    code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
+    code.effects.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
     code.stores_id |= name == "pg_backend_pid";
-    code.lists_statements |= functions::lists_statements(name.as_bytes());
-    code.writes |= asks_role(name);
+    code.effects.lists_statements |= functions::lists_statements(name.as_bytes());
+    code.effects.writes |= asks_role(name);
     if name.starts_with("set_config") {
-        code.keep(Lifelong::Setting);
+        code.effects.keep(Lifelong::Setting);
     } else if name == "set_limit" {
-        note_setting("pg_trgm.similarity_threshold".into(), code);
+        note_setting("pg_trgm.similarity_threshold".into(), &mut code.effects);
     } else if effects.intersects(Effects::LOCK | Effects::MAY_UNPIN) {
-        code.suspects.add(Suspect::AdvisoryLock);
+        code.effects.suspects.add(Suspect::AdvisoryLock);
     } else if effects.contains(Effects::CALLS_UNKNOWN) || functions::runs_text(name.as_bytes()) {
-        code.suspects.add(Suspect::Anything);
+        code.effects.suspects.add(Suspect::Anything);
     } else if effects.contains(Effects::SEED) {
-        code.keep(Lifelong::OtherState);
+        code.effects.keep(Lifelong::OtherState);
     } else if effects.contains(Effects::HIDDEN) && name != "pg_backend_pid" {
-        code.keep(Lifelong::Library);
+        code.effects.keep(Lifelong::Library);
     }
 }
 
@@ -116,7 +116,7 @@ fn read<'b>(body: &'b [u8], source: Source, code: &mut Code) -> Vec<Word<'b>> {
     let mut lexer = Lexer::new(body, false);
     let words = Word::all(body, || lexer.next_with_span());
     if lexer.has_escaped_names() {
-        code.keep(Lifelong::Unreadable);
+        code.effects.keep(Lifelong::Unreadable);
     }
     let aliases = FunctionAliases::of(Cursor::all(&words));
     let mut selection = Selection::default();
@@ -127,32 +127,34 @@ fn read<'b>(body: &'b [u8], source: Source, code: &mut Code) -> Vec<Word<'b>> {
         } else {
             selection.after(here.token(0))
         };
-        code.needs_reset |= plain::begins_state(here);
+        code.effects.needs_reset |= plain::begins_state(here);
         if source != Source::Body && is_composed_call(here) {
-            code.suspects
-                .extend([Suspect::ComposedCall, Suspect::Anything]);
+            (code.effects.suspects).extend([Suspect::ComposedCall, Suspect::Anything]);
         }
         let Some(name) = here.name(0) else {
             continue;
         };
         if name == "pg_temp" {
-            code.suspects.add(Suspect::Temporary);
+            code.effects.suspects.add(Suspect::Temporary);
         }
         let setting = here.string(2).filter(|_| name == "current_setting");
-        code.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
-        code.lists_statements |= name == "pg_prepared_statements";
+        code.effects.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
+        code.effects.lists_statements |= name == "pg_prepared_statements";
         if here.is(1, b'(') || selection == Selection::Field || aliases.may_be_call(here) {
             call(here, name, source, code);
         } else if source != Source::Body && plain::is_stateful(name) {
             // Another literal may have the parentheses.
             note_pgsql_call(name, code);
         }
-        if !here.is(-1, b'.') {
-            keyword(here, source, code);
+        match (here.word(0), here.word(1)) {
+            _ if here.is(-1, b'.') => {}
+            ("execute", "function" | "procedure" | "on") => {}
+            ("execute", _) => execute(here, source, code),
+            _ => keyword(here, source, &mut code.effects),
         }
     }
-    if source == Source::Body && code.suspects.has_dynamic_sql() {
-        (code.writes, code.sets_locally) = (true, true);
+    if source == Source::Body && code.effects.suspects.has_dynamic_sql() {
+        (code.effects.writes, code.effects.sets_locally) = (true, true);
         let texts = composed::texts(&words);
         let has_clauses = texts.iter().any(|text| composed::lacks_set_clause(text));
         let source = if has_clauses {
@@ -178,12 +180,12 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
         return;
     }
     if name == "current_setting" {
-        note_read_setting(here, code);
+        note_read_setting(here, &mut code.effects);
     }
     if name == "pg_backend_pid" {
         code.note_connection_id(here);
     } else if name == "set_config" {
-        set_config(here, code);
+        set_config(here, &mut code.effects);
     } else {
         code.calls.push(name.into());
         note_pgsql_call(name, code);
@@ -191,12 +193,12 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
 }
 
 /// Notes the setting of the `current_setting()` at `here`, unless the code has set it before.
-fn note_read_setting(here: Cursor<'_>, code: &mut Code) {
+fn note_read_setting(here: Cursor<'_>, code: &mut CodeEffects) {
     let setting = here.string(2).map(lower).map(Suspect::Setting);
-    (code.reads).extend(setting.filter(|setting| !code.suspects.has(setting)));
+    (code.read_settings).extend(setting.filter(|setting| !code.suspects.has(setting)));
 }
 
-fn set_config(here: Cursor<'_>, code: &mut Code) {
+fn set_config(here: Cursor<'_>, code: &mut CodeEffects) {
     let is_whole = here.is(3, b',') || here.is(3, b':') && here.is(6, b',');
     let name = here.string(2).filter(|_| is_whole).map(lower);
     let is_local = plain::is_local_set_config(here);
@@ -212,7 +214,7 @@ fn set_config(here: Cursor<'_>, code: &mut Code) {
 }
 
 /// Notes a change of the setting `name` that outlasts the transaction.
-fn note_setting(name: String, code: &mut Code) {
+fn note_setting(name: String, code: &mut CodeEffects) {
     match name.as_str() {
         "seed" => code.keep(Lifelong::OtherState),
         // Its value does not tell whether it was set.
@@ -226,7 +228,7 @@ fn note_setting(name: String, code: &mut Code) {
 }
 
 /// Reads the SET or RESET that begins at `verb`.
-fn set(verb: Cursor<'_>, code: &mut Code) {
+fn set(verb: Cursor<'_>, code: &mut CodeEffects) {
     let is_scoped = verb.word(1) == "session" && !verb.is(2, b'.');
     let first = verb.after(1 + usize::from(is_scoped));
     let mut name = first.name(0).unwrap_or_default().to_owned();
@@ -300,7 +302,7 @@ fn may_be_clause(set: Cursor<'_>) -> bool {
     set.at == 0 && !set.is(2, b'.') && !matches!(set.word(1), "role" | "session")
 }
 
-fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
+fn keyword(here: Cursor<'_>, source: Source, code: &mut CodeEffects) {
     let before = here.word(-1);
     let word = here.word(0);
     let next = here.word(1);
@@ -343,22 +345,23 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
             code.keep(Lifelong::Setting)
         }
         "pg_settings" => code.reads_settings = true,
-        "execute" if matches!(next, "function" | "procedure" | "on") => {}
-        "execute" if let Some(text) = composed::insert(here) => {
-            read(&text, Source::Literals, code);
-        }
-        "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
-            Some(text) => drop(read(text, Source::Literals, code)),
-            None if composed::is_quoted_statement(here.after(1)) => {
-                code.suspects.add(Suspect::Composed)
-            }
-            None => code.suspects.add(Suspect::Anything),
-        },
         _ => {}
     }
     // `UPDATE pg_catalog.pg_settings`.
     if word == "pg_catalog" && here.word(2) == "pg_settings" {
         keyword(here.after(2), source, code);
+    }
+}
+
+/// Reads the text of the EXECUTE at `here`.
+fn execute(here: Cursor<'_>, source: Source, code: &mut Code) {
+    let constant = constant_of_execute(here).filter(|_| source == Source::Body);
+    if let Some(text) = composed::insert(here).as_deref().or(constant) {
+        read(text, Source::Literals, code);
+    } else if composed::is_quoted_statement(here.after(1)) {
+        code.effects.suspects.add(Suspect::Composed);
+    } else {
+        code.effects.suspects.add(Suspect::Anything);
     }
 }
 
@@ -395,6 +398,10 @@ fn constant_of_execute(here: Cursor<'_>) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
+    fn effects(body: &str) -> CodeEffects {
+        read_pgsql_code(body.as_bytes()).effects
+    }
+
     #[test]
     fn what_no_question_shows_pins_for_life() {
         for body in [
@@ -414,7 +421,7 @@ mod tests {
             "BEGIN EXECUTE format('DO %L', v); END",
             "BEGIN EXECUTE format('SELECT %I(%L)', 'pg_backup_start', v); END",
         ] {
-            assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
+            assert!(effects(body).keeps.is_some(), "{body}");
         }
     }
 
@@ -536,7 +543,7 @@ mod tests {
             ),
         ] {
             let body = format!("DECLARE a text; c text; q text; BEGIN {statements}; END");
-            let code = read_pgsql_code(body.as_bytes());
+            let code = effects(&body);
             let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
             assert_eq!(
                 (code.keeps, &*found.join(" ")),
@@ -545,7 +552,7 @@ mod tests {
             );
         }
         let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v::int || ')'; END");
-        assert!(code.writes && code.calls.contains(&"mine".into()));
+        assert!(code.effects.writes && code.calls.contains(&"mine".into()));
     }
 
     #[test]
@@ -563,7 +570,7 @@ mod tests {
             "SELECT query FROM pg_stat_activity WHERE pid = pg_backend_pid()",
             "BEGIN EXECUTE format('INSERT INTO %I.%I (a) VALUES ($1)', s, t) USING new.a; END",
         ] {
-            let code = read_pgsql_code(body.as_bytes());
+            let code = effects(body);
             assert!(code.keeps.is_none() && code.suspects.is_empty(), "{body}");
         }
     }
@@ -588,11 +595,11 @@ mod tests {
         ] {
             let code = read_pgsql_code(format!("BEGIN EXECUTE {text} USING new; END").as_bytes());
             assert_eq!(
-                !code.needs_reset && code.suspects.is_empty(),
+                !code.effects.needs_reset && code.effects.suspects.is_empty(),
                 is_plain,
                 "{text}"
             );
-            assert!(code.writes && code.names.keys().is_none(), "{text}");
+            assert!(code.effects.writes && code.names.keys().is_none(), "{text}");
         }
     }
 
@@ -607,7 +614,7 @@ mod tests {
             ("'SELECT * FROM orders'", false),
         ] {
             let code = read_pgsql_code(format!("BEGIN EXECUTE {text}; END").as_bytes());
-            assert_eq!(code.lists_statements, expected, "{text}");
+            assert_eq!(code.effects.lists_statements, expected, "{text}");
         }
     }
 
@@ -615,12 +622,13 @@ mod tests {
     fn calls_writes_and_reads_are_noted() {
         let code = read_pgsql_code(b"SELECT App.\"Tenant\"(), current_setting('a.b'), lastval()");
         assert!(code.calls.contains(&"tenant".into()));
+        let code = code.effects;
         assert!(code.reads_settings && code.reads_numbers && !code.names_settings);
-        assert!(code.reads.has(&Suspect::Setting("a.b".into())));
-        assert!(!read_pgsql_code(b"SELECT a FROM t").writes);
-        assert!(read_pgsql_code(b"SELECT a FROM t FOR SHARE").writes);
-        assert!(read_pgsql_code(b"SELECT NOT pg_is_in_recovery()").writes);
-        assert!(read_pgsql_code(b"SELECT current_setting('in_hot_standby')").writes);
-        assert!(read_pgsql_code(b"SET LOCAL app.t = 1").names_settings);
+        assert!(code.read_settings.has(&Suspect::Setting("a.b".into())));
+        assert!(!effects("SELECT a FROM t").writes);
+        assert!(effects("SELECT a FROM t FOR SHARE").writes);
+        assert!(effects("SELECT NOT pg_is_in_recovery()").writes);
+        assert!(effects("SELECT current_setting('in_hot_standby')").writes);
+        assert!(effects("SET LOCAL app.t = 1").names_settings);
     }
 }

@@ -282,11 +282,11 @@ impl Definition {
         };
         let code = read_pgsql_code(body);
         self.note_code(&code);
-        self.may_have_effects |= code.needs_reset;
+        self.may_have_effects |= code.effects.needs_reset;
         self.routines.insert(DefinedRoutine {
             name: name.into(),
-            writes: code.writes || head.writes,
-            reads_settings: code.reads_settings || head.reads_settings,
+            writes: code.effects.writes || head.effects.writes,
+            reads_settings: code.effects.reads_settings || head.effects.reads_settings,
             calls: [code.calls, head.calls].concat(),
             is_immutable: has(verb, "immutable"),
         });

@@ -135,19 +135,19 @@ impl<'a> Statement<'a> {
     /// Adds the effects of a DO block's body, which runs at once, or of a statement with dynamic SQL.
     pub(super) fn hidden(&mut self, body: &[u8]) {
         let code = read_pgsql_code(body);
-        if code.keeps.is_some() {
+        if code.effects.keeps.is_some() {
             self.effects |= Effects::HIDDEN;
         }
-        self.suspects.join(&code.suspects);
+        self.suspects.join(&code.effects.suspects);
         // The statement's own names do not show a table whose name is computed.
-        if code.names.keys().is_none() && !code.needs_reset {
+        if code.names.keys().is_none() && !code.effects.needs_reset {
             self.suspects.add(Suspect::Composed);
         }
-        self.needs_reset |= code.needs_reset;
-        self.names_settings |= code.names_settings;
-        self.hides_warnings |= code.hides_warnings;
-        self.lists_statements |= code.lists_statements;
-        if code.reads_numbers {
+        self.needs_reset |= code.effects.needs_reset;
+        self.names_settings |= code.effects.names_settings;
+        self.hides_warnings |= code.effects.hides_warnings;
+        self.lists_statements |= code.effects.lists_statements;
+        if code.effects.reads_numbers {
             self.effects |= Effects::LAST_INSERT_ID;
         }
         let names = |word: &[u8]| {
