@@ -1,9 +1,11 @@
 //! A session holds its connection for variables, dynamic SQL and a connection's id, and gives way to
 //! other clients. Real state still pins.
 
+use std::cell::Cell;
+
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_config::Protocol;
+use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 use quorumsql_harness::wire::mysql::{Client, PLAIN};
@@ -18,6 +20,8 @@ const OBJECTS: &[&str] = &[
     "CREATE TABLE jobs (statement TEXT)",
     "INSERT INTO jobs VALUES ('CREATE TEMPORARY TABLE orders (n INT)')",
     "CREATE TABLE visits (n INT)",
+    "CREATE TABLE numbered (id INT PRIMARY KEY AUTO_INCREMENT)",
+    "CREATE PROCEDURE idles() DO 1",
     "CREATE TRIGGER counts BEFORE INSERT ON visits FOR EACH ROW SET @x = IFNULL(@x, 0) + NEW.n",
     "CREATE PROCEDURE counted(extra INT, OUT total INT) SELECT COUNT(*) + extra INTO total FROM orders",
     "CREATE PROCEDURE sorted(direction TEXT) BEGIN \
@@ -135,6 +139,7 @@ async fn any_product(server: u16) {
     run(&mut admin, OBJECTS).await;
     step!(clients_take_turns_at_one_connection(server).await);
     step!(busy_clients_take_turns(server).await);
+    step!(a_client_that_never_pauses_lets_others_in(server).await);
     step!(a_count_waits_for_its_question(server).await);
     step!(an_old_client_gives_way(server));
     step!(an_idle_client_gives_way_to_nobody(server).await);
@@ -211,6 +216,37 @@ async fn busy_clients_take_turns(server: u16) {
     }
     assert_eq!(tasks.join_all().await.len(), 6);
     assert_eq!(proxy.plane.pins(Protocol::Mysql), []);
+}
+
+/// Each statement renews the reason to keep the only connection: an id, a call or a warning.
+async fn a_client_that_never_pauses_lets_others_in(server: u16) {
+    const INSERT: &str = "INSERT INTO numbered VALUES ()";
+    let mut setup = Setup::pool(server, 1);
+    setup.variables = Variables::default();
+    let proxy = setup.start();
+    proxy.await_schema().await;
+    for script in [
+        &[INSERT][..],
+        &[INSERT, "SELECT ROW_COUNT() + 0 * LAST_INSERT_ID()"],
+        &["BEGIN", INSERT, "COMMIT"],
+        &["CALL idles()"],
+        &["DO CAST('x' AS SIGNED)", "DO 1 / 0"],
+    ] {
+        let (mut busy, mut other) = (proxy.client().await, proxy.client().await);
+        let expected = outcomes(&mut busy, script).await;
+        let is_served = Cell::new(false);
+        let repeat = async {
+            while !is_served.get() {
+                assert_eq!(outcomes(&mut busy, script).await, expected);
+            }
+        };
+        tokio::join!(repeat, async {
+            for _ in 0..3 {
+                assert_eq!(text(&mut other, "SELECT COUNT(*) FROM jobs").await, "1");
+            }
+            is_served.set(true);
+        });
+    }
 }
 
 /// Other clients wait for the only connection all the time.

@@ -1,6 +1,7 @@
 //! Idle clients that have run dynamic SQL or read their connection's id, on a pool that is too small
 //! for all of them.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use quorumsql_config::HostgroupId;
@@ -31,6 +32,7 @@ async fn idle_clients_shut_nobody_out_and_keep_their_settings() {
     step!(an_id_names_one_client(&plane).await);
     step!(a_setting_that_was_not_asked_for_is_an_error(&plane).await);
     step!(answered_questions_and_definitions_keep_nothing(&plane).await);
+    step!(a_client_that_never_pauses_lets_others_in(&plane).await);
     step!(another_domain_is_reached(&server).await);
     step!(a_library_costs_a_login(&server).await);
 }
@@ -102,6 +104,35 @@ async fn answered_questions_and_definitions_keep_nothing(plane: &Plane) {
         run(&client, "INSERT INTO orders DEFAULT VALUES").await;
         assert_eq!(one(&client, "SELECT lastval()").await, (2 * id).to_string());
         clients.push(client);
+    }
+}
+
+/// Each write renews the reason to keep the only connection.
+async fn a_client_that_never_pauses_lets_others_in(plane: &Plane) {
+    const INSERT: &str = "INSERT INTO orders DEFAULT VALUES";
+    const ASK: &str = "SELECT currval('orders_id_seq')";
+    for script in [
+        &[INSERT, "SELECT 1", ASK][..],
+        &["BEGIN", INSERT, ASK, INSERT, "COMMIT"],
+        &[INSERT],
+        &["SELECT nextval('orders_id_seq')"],
+    ] {
+        let (busy, other) = (plane.client().await, plane.client().await);
+        run(&busy, &format!("{INSERT}; {ASK}")).await;
+        let is_served = Cell::new(false);
+        let repeat = async {
+            while !is_served.get() {
+                for sql in script {
+                    run(&busy, sql).await;
+                }
+            }
+        };
+        tokio::join!(repeat, async {
+            for _ in 0..3 {
+                run(&other, "TABLE jobs").await;
+            }
+            is_served.set(true);
+        });
     }
 }
 

@@ -131,7 +131,7 @@ impl MysqlSession {
                         &mut request,
                     );
                 }
-                Break(match self.acquire(&request) {
+                Break(match self.acquire(&mut request) {
                     Acquired::Ready(server) => self.send(server, request, None),
                     Acquired::Lent(loan) => self.send_on_loan(loan, request),
                     Acquired::Early(server, early) => self.send_early(server, request, early),

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{ConnectionSetup, HostgroupId, Protocol, Server, ServerAddress};
-use quorumsql_io::{IdleCheck, Link};
+use quorumsql_io::{IdleCheck, Link, TICK};
 use quorumsql_observe::stats::{CloseReason, RowCells};
 
 use super::closing::rules::{Decision, decide};
@@ -360,6 +360,14 @@ impl<D: Dialect> PooledConnection<D> {
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.inner().is_wanted()
+    }
+
+    /// Whether a busy session must leave a connection that it keeps only in case it asks for an id or a
+    /// count. Each write renews such a pin, so the sessions that wait would never get their turn.
+    #[must_use]
+    #[inline]
+    pub fn is_turn_over(&self) -> bool {
+        self.is_wanted() && !self.is_reserved() && self.held_for() >= TICK
     }
 
     /// Swaps this connection for the most recently used idle one that has the same key and

@@ -75,7 +75,11 @@ pub(crate) enum Prepared {
 impl MysqlSession {
     /// Takes the connection that the session holds, or an idle one of the worker.
     #[inline]
-    pub(crate) fn acquire(&mut self, request: &Request) -> Acquired {
+    pub(crate) fn acquire(&mut self, request: &mut Request) -> Acquired {
+        if request.on_held && self.held.must_yield(self.state.affinity.pins, request) {
+            request.on_held = false;
+        }
+        let request = &*request;
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&request.traits);
         }

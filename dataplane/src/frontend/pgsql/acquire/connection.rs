@@ -126,14 +126,15 @@ impl Acquiring<'_> {
         });
     }
 
-    /// Gives up a connection to a former writer that is kept only for `lastval()`, unless `request`
-    /// asks for that. Each write renews the pin, so the session would otherwise write there until
-    /// a statement is cut off.
+    /// Gives up a connection that is kept only for `lastval()`, unless `request` asks for that. Each
+    /// write renews the pin, so the session would otherwise keep the connection from clients that wait,
+    /// or write on a former writer until a statement is cut off.
     #[inline(never)]
-    pub(crate) fn leave_former_writer(&mut self, request: &Request) {
+    pub(crate) fn leave_sequence_state(&mut self, request: &Request) {
+        let may_yield = !self.state.sequences.expects_question();
         let may_leave = |server: &mut Box<AttachedServer>| {
-            !server.conn.is_current()
-                && server.conn.row().is_demoted()
+            let is_former_writer = !server.conn.is_current() && server.conn.row().is_demoted();
+            (is_former_writer || may_yield && server.conn.is_turn_over())
                 && server.is_idle()
                 && !server.pins.is_hard()
                 && !request.effects.contains(Effects::LAST_INSERT_ID)

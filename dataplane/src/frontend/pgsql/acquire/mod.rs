@@ -69,7 +69,7 @@ impl Acquiring<'_> {
             return Continue(());
         }
         if (self.server.as_ref()).is_some_and(|server| server.pins.has(Pin::Sequence)) {
-            self.leave_former_writer(request);
+            self.leave_sequence_state(request);
         }
         if request.prelude == Prelude::Pinged {
             self.resume_after_ping(request);

@@ -36,6 +36,9 @@ use crate::session::parts::last_id::{Question, WriteId, Writes};
 /// The stamp of a connection that may have values of several sessions. It is foreign to all.
 const MIXED: u64 = u64::MAX;
 
+/// The writes in a row after which a session that keeps others waiting is not expected to ask any more.
+const MAX_UNASKED: u8 = 20;
+
 /// A server that reports this parameter knows `COMMIT AND CHAIN`.
 const SINCE_VERSION_14: &str = "in_hot_standby";
 
@@ -51,6 +54,8 @@ pub(crate) struct Sequences {
     are_wanted: bool,
     /// The session has asked since its last write that keeps the connection.
     is_answered: bool,
+    /// Such writes outside a transaction, since the last question or write within one.
+    unasked: u8,
     /// The number of further statements for which the session keeps that connection.
     pinned_for: u16,
     /// The session's last write outside a transaction that has not returned its numbers.
@@ -119,6 +124,11 @@ impl Sequences {
 
     pub(crate) fn is_answered(self) -> bool {
         self.is_answered
+    }
+
+    /// Whether a later statement than the next may still ask for the numbers of the last writes.
+    pub(crate) fn expects_question(self) -> bool {
+        !self.is_answered && (1..MAX_UNASKED).contains(&self.unasked)
     }
 
     /// Discards the connection's values unless they are the session's latest. Returns whether it
@@ -281,6 +291,12 @@ impl Sequences {
             request.effects.contains(Effects::NEXTVAL) && conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && may_keep {
             server.pins.add(Pin::Sequence);
+            let before = if self.is_answered { 0 } else { self.unasked };
+            self.unasked = if is_alone {
+                before.saturating_add(1)
+            } else {
+                0
+            };
             self.is_answered = false;
             self.pinned_for = delay.try_into().unwrap_or(u16::MAX);
         }
