@@ -218,9 +218,10 @@ async fn busy_clients_take_turns(server: u16) {
     assert_eq!(proxy.plane.pins(Protocol::Mysql), []);
 }
 
-/// Each statement renews the reason to keep the only connection: an id, a call or a warning.
+/// Each statement renews the reason to keep the only connection: an id, a count, a call or a warning.
 async fn a_client_that_never_pauses_lets_others_in(server: u16) {
     const INSERT: &str = "INSERT INTO numbered VALUES ()";
+    const DELETE: &str = "DELETE FROM numbered WHERE id = 0";
     let mut setup = Setup::pool(server, 1);
     setup.variables = Variables::default();
     let proxy = setup.start();
@@ -229,6 +230,8 @@ async fn a_client_that_never_pauses_lets_others_in(server: u16) {
         &[INSERT][..],
         &[INSERT, "SELECT ROW_COUNT() + 0 * LAST_INSERT_ID()"],
         &["BEGIN", INSERT, "COMMIT"],
+        &[DELETE, "SET @count = ROW_COUNT()"],
+        &[DELETE],
         &["CALL idles()"],
         &["DO CAST('x' AS SIGNED)", "DO 1 / 0"],
     ] {

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use quorumsql_config::HostgroupId;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
@@ -33,6 +34,7 @@ async fn idle_clients_shut_nobody_out_and_keep_their_settings() {
     step!(a_setting_that_was_not_asked_for_is_an_error(&plane).await);
     step!(answered_questions_and_definitions_keep_nothing(&plane).await);
     step!(a_client_that_never_pauses_lets_others_in(&plane).await);
+    step!(a_question_after_a_commit_is_learned(&plane).await);
     step!(another_domain_is_reached(&server).await);
     step!(a_library_costs_a_login(&server).await);
 }
@@ -114,6 +116,7 @@ async fn a_client_that_never_pauses_lets_others_in(plane: &Plane) {
     for script in [
         &[INSERT, "SELECT 1", ASK][..],
         &["BEGIN", INSERT, ASK, INSERT, "COMMIT"],
+        &["BEGIN", INSERT, "COMMIT", ASK],
         &[INSERT],
         &["SELECT nextval('orders_id_seq')"],
     ] {
@@ -134,6 +137,20 @@ async fn a_client_that_never_pauses_lets_others_in(plane: &Plane) {
             is_served.set(true);
         });
     }
+}
+
+/// Each client asks only once, while others wait for the only connection.
+async fn a_question_after_a_commit_is_learned(plane: &Plane) {
+    let insert_and_ask = async || {
+        let client = plane.client().await;
+        for sql in ["BEGIN", "INSERT INTO orders VALUES (DEFAULT)", "COMMIT"] {
+            run(&client, sql).await;
+        }
+        one(&client, "SELECT lastval()").await
+    };
+    insert_and_ask().await;
+    let ids = join_all((0..8).map(|_| insert_and_ask())).await;
+    assert_eq!(BTreeSet::from_iter(ids).len(), 8);
 }
 
 async fn another_domain_is_reached(server: &Postgres) {

@@ -1,6 +1,6 @@
 //! A connection that stays out of the pool for a moment, in case its last session needs it next.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::pool::{ConnectionRequest, Dialect};
 
 /// A session's claim on such a connection. The connection returns to the pool in time, whatever
 /// becomes of the session.
-pub struct BriefClaim<D: Dialect>(Option<Weak<Cell<Option<PooledConnection<D>>>>>);
+pub struct BriefClaim<D: Dialect>(Option<Weak<RefCell<Option<PooledConnection<D>>>>>);
 
 impl<D: Dialect> Default for BriefClaim<D> {
     fn default() -> Self {
@@ -24,7 +24,7 @@ impl<D: Dialect> BriefClaim<D> {
     pub fn keep(&mut self, mut connection: PooledConnection<D>, limit: Duration) {
         self.release();
         connection.detach();
-        let place = Rc::new(Cell::new(Some(connection)));
+        let place = Rc::new(RefCell::new(Some(connection)));
         self.0 = Some(Rc::downgrade(&place));
         driver::spawn(async move {
             driver::sleep(limit).await;
@@ -48,6 +48,13 @@ impl<D: Dialect> BriefClaim<D> {
         }
         connection.release();
         None
+    }
+
+    /// See [`PooledConnection::is_turn_over`].
+    #[inline]
+    pub fn is_turn_over(&self) -> bool {
+        let place = self.0.as_ref().and_then(Weak::upgrade);
+        place.is_some_and(|place| place.borrow().iter().any(PooledConnection::is_turn_over))
     }
 
     /// Releases the connection now.

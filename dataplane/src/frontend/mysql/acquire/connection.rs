@@ -7,10 +7,8 @@ use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_wire::sql::Effects;
 
 use crate::frontend::mysql::MysqlCore;
-use crate::frontend::mysql::request::Request;
 use crate::frontend::mysql::state::SessionState;
 use crate::worker::WorkerContext;
 
@@ -85,17 +83,6 @@ impl HeldServer {
     /// Whether the time of the soft pins is over.
     pub(super) fn is_overdue(&self, ticker: &Ticker) -> bool {
         ticker.now() >= self.kept_until
-    }
-
-    /// Whether a busy session must give the connection back before `request`, and wait for its next turn.
-    #[inline]
-    pub(super) fn must_yield(&self, pins: PinSet, request: &Request) -> bool {
-        !pins.is_hard()
-            && self.get().is_some_and(PooledConnection::is_turn_over)
-            && request.command.runs()
-            && !request.needs_row_count()
-            && !request.needs_found_rows()
-            && !request.traits.effects.contains(Effects::SHOW_WARNINGS)
     }
 
     /// Takes the connection from an idle session whose soft `pins` must end now: their time is

@@ -103,6 +103,11 @@ impl LastWrite {
     }
 
     #[inline]
+    pub(super) fn is_turn_over(&self) -> bool {
+        self.claim.is_turn_over()
+    }
+
+    #[inline]
     pub(crate) fn release_connection(&mut self) {
         self.claim.release();
     }

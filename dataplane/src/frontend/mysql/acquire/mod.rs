@@ -28,7 +28,7 @@ use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::SelectCount;
 use quorumsql_servers::pool::{self, PooledConnection};
-use quorumsql_wire::sql::{MysqlCommand, MysqlSet};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
 
 use super::MysqlCore;
 use super::answer::{check, insert_id};
@@ -76,9 +76,7 @@ impl MysqlSession {
     /// Takes the connection that the session holds, or an idle one of the worker.
     #[inline]
     pub(crate) fn acquire(&mut self, request: &mut Request) -> Acquired {
-        if request.on_held && self.held.must_yield(self.state.affinity.pins, request) {
-            request.on_held = false;
-        }
+        self.end_turn(request);
         let request = &*request;
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&request.traits);
@@ -121,6 +119,24 @@ impl MysqlSession {
             Acquired::Ready(server)
         } else {
             Acquired::Pending(Some(server))
+        }
+    }
+
+    /// Makes a busy session queue for a connection again, unless `request` asks about the last statement.
+    #[inline]
+    fn end_turn(&mut self, request: &mut Request) {
+        let is_over = match self.held.get() {
+            Some(held) => !self.state.affinity.pins.is_hard() && held.is_turn_over(),
+            None => self.last_write.is_turn_over(),
+        };
+        if is_over
+            && request.command.runs()
+            && !request.needs_row_count()
+            && !request.needs_found_rows()
+            && !request.traits.effects.contains(Effects::SHOW_WARNINGS)
+        {
+            request.on_held = false;
+            self.last_write.release_connection();
         }
     }
 

@@ -58,8 +58,10 @@ pub(crate) struct Sequences {
     unasked: u8,
     /// The number of further statements for which the session keeps that connection.
     pinned_for: u16,
-    /// The session's last write outside a transaction that has not returned its numbers.
+    /// The session's last write that has not returned its numbers.
     last_write: Option<WriteId>,
+    /// That write has run outside a transaction.
+    was_alone: bool,
 }
 
 impl Sequences {
@@ -94,13 +96,27 @@ impl Sequences {
     }
 
     /// Teaches the worker of a request that `reads` a last value, or is a `write` that hides its
-    /// numbers. Returns whether a question for those will come.
-    fn learn(&mut self, writes: &mut Writes, reads: bool, write: Option<WriteId>) -> Question {
-        if let Some(asked) = self.last_write.take_if(|_| reads) {
+    /// numbers, perhaps outside a transaction. Returns whether a question for those will come.
+    fn learn(
+        &mut self,
+        writes: &mut Writes,
+        reads: bool,
+        write: Option<WriteId>,
+        is_alone: bool,
+    ) -> Question {
+        // A transaction keeps its connection anyway.
+        if let Some(asked) = self.last_write.take_if(|_| reads)
+            && (is_alone || self.was_alone)
+        {
             writes.note_question(asked);
         }
-        self.last_write = write.or(self.last_write);
-        write.map_or(Question::Unlikely, |write| writes.note_run(write))
+        let Some(write) = write else {
+            // A later question concerns this request, and not the transaction before it.
+            self.last_write.take_if(|_| is_alone && !self.was_alone);
+            return Question::Unlikely;
+        };
+        (self.last_write, self.was_alone) = (Some(write), is_alone);
+        writes.note_run(write)
     }
 
     /// Whether `request` may run beside foreign values.
@@ -277,9 +293,10 @@ impl Sequences {
         let is_alone =
             conn.status == TransactionStatus::Idle && !request.begins() && !has_deferred_begin;
         let write = (request.verdict.texts().filter(|text| text.hides_ids).last())
-            .filter(|_| is_alone && !request.only_prepares() && !self.spares_discard(request))
-            .map(|text| WriteId::of(key, text.digest));
-        let question = self.learn(&mut writes.borrow_mut(), reads, write);
+            .filter(|_| !request.only_prepares() && !self.spares_discard(request))
+            // A text's runs within transactions say nothing about its others.
+            .map(|text| WriteId::of(if is_alone { key } else { !key }, text.digest));
+        let question = self.learn(&mut writes.borrow_mut(), reads, write, is_alone);
         let may_keep = delay > 0
             && self.are_at(conn.state.sequences)
             && request.multiplex != Some(Multiplex::AssumeStateless);
