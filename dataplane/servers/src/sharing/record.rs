@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_wire::sql::{CodeEffects, Effects, StatementClass, StatementFacts, Suspect};
+use quorumsql_wire::sql::{CodeEffects, Effects, StatementClass, StatementFacts};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
@@ -55,8 +55,8 @@ pub(super) struct Record {
     began: Instant,
     pub(super) has_call: bool,
     pub(super) has_write: bool,
-    /// See [`Answered::is_reported`].
-    pub(super) has_report: bool,
+    /// The digests of the statements that are [`Answered::is_reported`].
+    reported: Vec<u64>,
     /// The first statement that may have run unread code, with [`State::removals`] at that time.
     first_run: Option<(Rc<KnownStatement>, u64)>,
     /// Until then the session may ask for its last id, so no verdict takes the connection away.
@@ -76,6 +76,8 @@ pub(super) enum Outcome {
 pub struct Finding {
     /// The effects that the session has not followed yet; perhaps none, after code was removed.
     pub code: CodeEffects,
+    /// Removed code may have left more, so the server must be asked as after dynamic SQL.
+    pub is_incomplete: bool,
     /// The statement to which a pin is attributed.
     pub statement: Rc<KnownStatement>,
 }
@@ -91,7 +93,7 @@ impl Record {
             began: Instant::now(),
             has_call: false,
             has_write: false,
-            has_report: false,
+            reported: Vec::new(),
             first_run: None,
             kept_until: None,
         }
@@ -140,6 +142,17 @@ impl Record {
         }
     }
 
+    pub(super) fn note_report(&mut self, statement: &StatementFacts) {
+        if self.reported.len() < MAX_STATEMENTS && !self.reported.contains(&statement.digest) {
+            self.reported.push(statement.digest);
+        }
+    }
+
+    /// Has the verdict count as overtaken, whatever DDL follows.
+    pub(super) fn return_to_session(&mut self) {
+        self.first_run.get_or_insert_default().1 = u64::MAX;
+    }
+
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
         self.first_run = self.first_run.take().or_else(|| other.first_run.clone());
@@ -168,6 +181,10 @@ impl Record {
         // also holds up the reader's login, and fails after five seconds.
         self.database.key.protocol == Protocol::Pgsql
             && (state.vacated >= Some(self.began) || self.began.elapsed() >= MAX_WAIT)
+    }
+
+    pub(super) fn keep_for(&mut self, limit: Duration) {
+        self.kept_until = Some(Instant::now() + limit);
     }
 
     pub(super) fn is_kept(&self) -> bool {
@@ -242,7 +259,7 @@ impl Record {
         let mut cause = None;
         let protocol = self.database.key.protocol;
         // MySQL reports a new variable, and PostgreSQL does not.
-        let mut may_have_unknown_state = self.has_report || protocol == Protocol::Pgsql;
+        let mut may_have_unknown_state = protocol == Protocol::Pgsql;
         for recorded in &self.statements {
             let (schema, statement) = (&recorded.schema, &recorded.statement);
             if recorded.is_refused && catalog.lacks_all(protocol, schema, statement) {
@@ -253,7 +270,8 @@ impl Record {
             let followed =
                 (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
             let is_new = now.lifelong().is_some() || !now.suspects.are_within(&followed.suspects);
-            may_have_unknown_state &= !now.causes_report;
+            may_have_unknown_state |=
+                self.reported.contains(&statement.digest) && !now.causes_report;
             is_clean &= !is_new && followed.clone().with(&now) == followed;
             // DDL must not pin its author by the code that it defines.
             if is_new && (is_first || !self.is_ddl(statement)) {
@@ -263,18 +281,18 @@ impl Record {
                 found = found.with(&now);
             }
         }
-        // No read shows code that was removed before it, so the server is asked as after dynamic SQL.
+        // No read shows code that was removed before it, so the session must ask the server.
         if let Some((statement, _)) = overtaken {
             // MySQL: a routine that is being replaced looks unreadable until the next poll.
             if found.is_unreadable() && self.began.elapsed() < MAX_AGE {
                 return None;
             }
             cause = cause.or(Some(statement));
-            (found.suspects).extend(may_have_unknown_state.then_some(Suspect::Anything));
         }
         Some(match cause {
             Some(statement) => Outcome::Found(Finding {
                 code: found,
+                is_incomplete: overtaken.is_some() && may_have_unknown_state,
                 statement: Rc::clone(statement),
             }),
             None if is_clean && !is_too_old => Outcome::Clean,

@@ -187,6 +187,16 @@ impl Request {
             || self.verdict.code.earlier.found_rows && self.facts.statements == 1
     }
 
+    /// Whether the request may read the counts or warnings of the last one, also in code that is unread.
+    pub(crate) fn may_ask_about_last(&self) -> bool {
+        let effects = self.traits.effects;
+        self.needs_row_count()
+            || self.needs_found_rows()
+            || effects.contains(Effects::SHOW_WARNINGS)
+            || effects.contains(Effects::FOUND_ROWS) && self.facts.statements == 1
+            || self.traits.is_opaque() && (self.verdict.may_pin || self.verdict.pin.is_some())
+    }
+
     /// Whether the request has `effect`, which reads state of an earlier statement, but does not
     /// run on the held connection.
     pub(crate) fn has_lost(&self, effect: Effects) -> bool {

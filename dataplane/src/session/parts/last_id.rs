@@ -17,7 +17,7 @@ const MAX_UNASKED: u8 = 100;
 const MAX_WRITES: usize = 16_384;
 
 /// A user's write, by the hashes of the pool key and the digest. A collision costs only a wait.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct WriteId(NonZeroU32);
 
 /// Whether a write's client will ask for its number.

@@ -213,7 +213,9 @@ impl<D: Dialect> Hold<D> {
             if let Some(catalog) = answered.judged_by {
                 record.begin_with(catalog);
             }
-            record.has_report |= answered.is_reported;
+            if let Some(statement) = answered.statement.filter(|_| answered.is_reported) {
+                record.note_report(statement);
+            }
             let statement = answered.statement.map(|it| (it, answered.is_refused));
             record.extend(catalogs, view, answered.schema, statement, false);
         }
@@ -338,7 +340,12 @@ impl<D: Dialect> Hold<D> {
     /// Returns `false` if that connection waits for no verdict.
     #[inline]
     pub fn keep_for(&mut self, limit: Duration) -> bool {
-        self.with(|held| held.records.keep_for(limit))
+        self.with(|held| held.records.change_in_use(|record| record.keep_for(limit)))
+    }
+
+    /// Has the connection in use come back to the session after its verdict, if it waits for one.
+    pub fn return_after_verdict(&mut self) -> bool {
+        self.with(|held| held.records.change_in_use(Record::return_to_session))
     }
 
     /// Releases the session's connection, or sets it aside if it has a record.

@@ -9,7 +9,6 @@
 //! ```
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use quorumsql_observe::stats::CloseReason;
 use quorumsql_wire::sql::Risk;
@@ -92,13 +91,11 @@ impl<C: Connection> Records<C> {
         &mut self.entries[at].0
     }
 
-    /// See [`Hold::keep_for`](super::Hold::keep_for).
-    pub(super) fn keep_for(&mut self, limit: Duration) -> bool {
+    /// Changes the record of the connection in use, and returns whether there is one.
+    pub(super) fn change_in_use(&mut self, change: impl FnOnce(&mut Record)) -> bool {
         let mut entries = self.entries.iter_mut();
         let in_use = entries.find(|(_, state)| matches!(state, State::InUse));
-        in_use
-            .map(|(record, _)| record.kept_until = Some(Instant::now() + limit))
-            .is_some()
+        in_use.map(|(record, _)| change(record)).is_some()
     }
 
     /// Takes out the record of the connection in use, for [`Self::set_aside`] or [`Self::note_gone`].

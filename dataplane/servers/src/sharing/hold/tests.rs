@@ -8,7 +8,7 @@ use std::time::Instant;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::CloseReason;
-use quorumsql_wire::sql::{Risk, ScanOptions, StatementFacts, scan_mysql};
+use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_mysql};
 
 use super::records::{Aside, Connection, End, Records};
 use crate::sharing::record::Record;
@@ -46,6 +46,12 @@ impl Connection for Rc<Socket> {
     }
 }
 
+fn scan(sql: &str) -> StatementFacts {
+    let mut facts = StatementFacts::new();
+    scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
+    facts
+}
+
 /// A session in a database whose procedure `p` was harmless at the last verdict.
 struct Session {
     view: View,
@@ -71,12 +77,10 @@ impl Session {
 
     /// Runs `sql` on the connection in use, after DDL that needs another verdict.
     fn run(&mut self, sql: &str) {
-        let mut facts = StatementFacts::new();
-        scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
         let database = Arc::clone(&self.view.database.borrow());
         let record = self.records.in_use(&self.view);
         record.ticket = database.state.lock().requests.issue(Instant::now());
-        record.add("shop", &KnownStatement::new(facts), false);
+        record.add("shop", &KnownStatement::new(scan(sql)), false);
     }
 
     /// Runs `sql` on a new connection, and sets that aside.
@@ -130,9 +134,10 @@ fn a_connection_stays_aside_until_a_harmless_verdict_shares_it() {
 fn a_verdict_does_not_take_the_connection_from_a_session_that_may_ask_for_its_id() {
     let mut session = Session::new();
     let limit = std::time::Duration::from_secs(600);
-    assert!(!session.records.keep_for(limit));
+    let keep = |record: &mut Record| record.keep_for(limit);
+    assert!(!session.records.change_in_use(keep));
     session.run(CALL);
-    assert!(session.records.keep_for(limit));
+    assert!(session.records.change_in_use(keep));
     let socket = session.run_and_release(CALL, true);
     socket.has_waiter.set(true);
     session.verdict(HARMLESS);
@@ -149,20 +154,22 @@ fn code_that_is_removed_before_the_verdict_leads_to_a_check() {
     const WRITE: &str = "INSERT INTO t VALUES (1)";
     const REPORTS: &str = "BEGIN DECLARE a INT; SET a = 1; END";
     for case @ (sql, has_report, removals, body, expected) in [
-        (WRITE, true, 1, HARMLESS, Some(Risk::Dynamic)),
-        (WRITE, false, 1, HARMLESS, Some(Risk::None)),
-        (CALL, true, 1, REPORTS, Some(Risk::None)),
+        (WRITE, true, 1, HARMLESS, Some(true)),
+        (WRITE, false, 1, HARMLESS, Some(false)),
+        (CALL, true, 1, REPORTS, Some(false)),
         (WRITE, false, 0, HARMLESS, None),
         (READ, false, 1, HARMLESS, None),
     ] {
         let mut session = Session::new();
         session.run(sql);
-        session.records.in_use(&session.view).has_report = has_report;
+        if has_report {
+            (session.records.in_use(&session.view)).note_report(&scan(sql));
+        }
         session.view.database.borrow().state.lock().removals += removals;
         let socket = session.run_and_release(READ, true);
         session.verdict(body);
         let found = session.records.take_suspected();
-        assert_eq!(found.map(|(_, it)| it.code.risk()), expected, "{case:?}");
+        assert_eq!(found.map(|(_, it)| it.is_incomplete), expected, "{case:?}");
         assert_eq!(socket.end.get(), expected.is_none().then_some(End::Share));
     }
 }

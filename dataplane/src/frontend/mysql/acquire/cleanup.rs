@@ -101,9 +101,8 @@ impl Cleanup<'_> {
         let asks_count = std::mem::take(&mut self.state.affinity.count) == SelectCount::Unreported;
         // A connection that is reserved for its session is reset only after that session.
         let mut needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
-        // A late verdict may yet show state that the session must keep, so the reset waits for
-        // another client.
-        if needs_reset && self.core.hold.is_active() {
+        // A late verdict may yet show state that the session must keep, so the reset waits for that.
+        if needs_reset && self.core.hold.return_after_verdict() {
             server.state.residue = Residue::of(&self.core.owner);
             needs_reset = false;
         }

@@ -28,7 +28,7 @@ use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::SelectCount;
 use quorumsql_servers::pool::{self, PooledConnection};
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
+use quorumsql_wire::sql::{MysqlCommand, MysqlSet};
 
 use super::MysqlCore;
 use super::answer::{check, insert_id};
@@ -129,12 +129,7 @@ impl MysqlSession {
             Some(held) => !self.state.affinity.pins.is_hard() && held.is_turn_over(),
             None => self.last_write.is_turn_over(),
         };
-        if is_over
-            && request.command.runs()
-            && !request.needs_row_count()
-            && !request.needs_found_rows()
-            && !request.traits.effects.contains(Effects::SHOW_WARNINGS)
-        {
+        if is_over && request.command.runs() && !request.may_ask_about_last() {
             request.on_held = false;
             self.last_write.release_connection();
         }

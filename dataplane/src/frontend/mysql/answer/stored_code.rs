@@ -125,8 +125,9 @@ impl Suspicion {
         let is_between_statements =
             held.is_empty() && !state.transaction.is_deferred() && !state.transaction.is_lost();
         if is_between_statements
-            && let Some((mut connection, finding)) = core.hold.take_suspected(entry.holder())
+            && let Some((mut connection, mut finding)) = core.hold.take_suspected(entry.holder())
         {
+            (finding.code.suspects).extend(finding.is_incomplete.then_some(Suspect::Anything));
             // The reset then tells the session if code that no read has seen had taken a lock.
             connection.state.leave(Leftovers::OfSession);
             connection.state.residue = Residue::of(&core.owner);

@@ -131,7 +131,7 @@ impl Acquiring<'_> {
     /// or write on a former writer until a statement is cut off.
     #[inline(never)]
     pub(crate) fn leave_sequence_state(&mut self, request: &Request) {
-        let may_yield = !self.state.sequences.expects_question();
+        let may_yield = !self.state.sequences.expects_question(request);
         let may_leave = |server: &mut Box<AttachedServer>| {
             let is_former_writer = !server.conn.is_current() && server.conn.row().is_demoted();
             (is_former_writer || may_yield && server.conn.is_turn_over())

@@ -24,7 +24,7 @@ use quorumsql_servers::pool::pipelining::IsReady;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, BriefClaim, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, Suspect};
 
 use self::ping::{must_begin_first, needs_ping};
 use self::pipelining::prerequisite;
@@ -277,7 +277,15 @@ impl Acquiring<'_> {
             return;
         }
         self.core.note_no_connection();
-        if let Some((connection, finding)) = self.core.hold.take_suspected(self.entry.holder()) {
+        if let Some((mut connection, mut finding)) =
+            self.core.hold.take_suspected(self.entry.holder())
+        {
+            // With `init_connect`, dynamic SQL pins for life, and any DROP would fill the pool.
+            if finding.is_incomplete && connection.state.init_connect().is_some() {
+                connection.tainted = true;
+            } else if finding.is_incomplete {
+                finding.code.suspects.add(Suspect::Anything);
+            }
             self.attach(connection, Effects::NONE);
             if let Some(server) = self.server.as_deref_mut() {
                 server.conn.mark_if(true, &self.core.owner);

@@ -54,14 +54,14 @@ pub(crate) struct Sequences {
     are_wanted: bool,
     /// The session has asked since its last write that keeps the connection.
     is_answered: bool,
-    /// Such writes outside a transaction, since the last question or write within one.
+    /// Such writes outside a transaction, since a question was last asked or likely.
     unasked: u8,
     /// The number of further statements for which the session keeps that connection.
     pinned_for: u16,
-    /// The session's last write that has not returned its numbers.
+    /// The session's last write outside a transaction that has not returned its numbers.
     last_write: Option<WriteId>,
-    /// That write has run outside a transaction.
-    was_alone: bool,
+    /// The same within a transaction, until another request follows that.
+    last_of_transaction: Option<WriteId>,
 }
 
 impl Sequences {
@@ -104,19 +104,18 @@ impl Sequences {
         write: Option<WriteId>,
         is_alone: bool,
     ) -> Question {
-        // A transaction keeps its connection anyway.
-        if let Some(asked) = self.last_write.take_if(|_| reads)
-            && (is_alone || self.was_alone)
-        {
-            writes.note_question(asked);
+        // A question within the transaction finds its connection anyway.
+        let committed = self.last_of_transaction.take_if(|_| reads || is_alone);
+        if reads {
+            let asked = [self.last_write.take(), committed.filter(|_| is_alone)];
+            (asked.into_iter().flatten()).for_each(|write| writes.note_question(write));
         }
-        let Some(write) = write else {
-            // A later question concerns this request, and not the transaction before it.
-            self.last_write.take_if(|_| is_alone && !self.was_alone);
-            return Question::Unlikely;
-        };
-        (self.last_write, self.was_alone) = (Some(write), is_alone);
-        writes.note_run(write)
+        if is_alone {
+            self.last_write = write.or(self.last_write);
+        } else {
+            self.last_of_transaction = write.or(self.last_of_transaction);
+        }
+        write.map_or(Question::Unlikely, |write| writes.note_run(write))
     }
 
     /// Whether `request` may run beside foreign values.
@@ -142,9 +141,10 @@ impl Sequences {
         self.is_answered
     }
 
-    /// Whether a later statement than the next may still ask for the numbers of the last writes.
-    pub(crate) fn expects_question(self) -> bool {
-        !self.is_answered && (1..MAX_UNASKED).contains(&self.unasked)
+    /// Whether the numbers of the last writes may still be needed by the code of `request`, or later.
+    pub(crate) fn expects_question(self, request: &Request) -> bool {
+        let may_read = request.verdict.sequences == SequenceUse::MayRead;
+        !self.is_answered && self.unasked > 0 && (self.unasked < MAX_UNASKED || may_read)
     }
 
     /// Discards the connection's values unless they are the session's latest. Returns whether it
@@ -296,6 +296,7 @@ impl Sequences {
             .filter(|_| !request.only_prepares() && !self.spares_discard(request))
             // A text's runs within transactions say nothing about its others.
             .map(|text| WriteId::of(if is_alone { key } else { !key }, text.digest));
+        let is_repeated = write == self.last_write;
         let question = self.learn(&mut writes.borrow_mut(), reads, write, is_alone);
         let may_keep = delay > 0
             && self.are_at(conn.state.sequences)
@@ -308,7 +309,8 @@ impl Sequences {
             request.effects.contains(Effects::NEXTVAL) && conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && may_keep {
             server.pins.add(Pin::Sequence);
-            let before = if self.is_answered { 0 } else { self.unasked };
+            let is_new = self.is_answered || question == Question::Likely && !is_repeated;
+            let before = if is_new { 0 } else { self.unasked };
             self.unasked = if is_alone {
                 before.saturating_add(1)
             } else {
