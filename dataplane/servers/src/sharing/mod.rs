@@ -33,6 +33,7 @@
 //! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
 //! of them needs it and the verdict is late, the server is asked for all that needs no name, and the
 //! connection is reset. The session then ends if the verdict shows that it may have lost state.
+//! Code that DDL removes before the verdict counts as dynamic SQL, because no read can show it.
 //! So a late verdict costs little, and a read that nobody waits for is put off (`budget`).
 //!
 //! ```text

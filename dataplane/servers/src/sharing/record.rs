@@ -191,6 +191,11 @@ impl Record {
         self.kept_until.is_some_and(|end| Instant::now() < end)
     }
 
+    /// Whether the session has gone on under a newer doubt than that of its first statement.
+    pub(super) fn spans_reads(&self) -> bool {
+        self.first_ticket < self.ticket
+    }
+
     pub(super) fn has_outlasted_verdict(&self) -> bool {
         self.first_ticket <= self.database.state.lock().requests.cleared
     }

@@ -195,6 +195,14 @@ impl<C: Connection> Records<C> {
         match record.verdict(aside.connection.born()) {
             None => self.set_aside(record, aside),
             Some(_) if record.is_kept() => self.set_aside(record, aside),
+            // Under endless DDL every verdict is overtaken, and a busy session would never let go.
+            Some(Outcome::Found(finding))
+                if finding.code.risk() == Risk::None
+                    && record.spans_reads()
+                    && aside.connection.has_waiter() =>
+            {
+                aside.connection.end(End::Clean);
+            }
             Some(Outcome::Found(finding)) if aside.may_pin => {
                 let state = State::Suspected(aside.connection, finding);
                 self.entries.push((record, state));
