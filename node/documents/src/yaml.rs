@@ -252,7 +252,7 @@ pub fn write_json(document: &Document) -> String {
     let text = serde_json::to_string_pretty(&Tree::Group(document.sections()));
     let text = text.expect("all keys are texts");
     text.lines()
-        .map(|line| format!("{}\n", one_line(line)))
+        .map(|line| format!("{}\n", printable(line)))
         .collect()
 }
 
@@ -266,10 +266,16 @@ fn inline(tree: &Tree) -> String {
             "{{{}}}",
             members.iter().map(pair).collect::<Vec<_>>().join(", ")
         ),
-        // Escape DEL, which JSON leaves unescaped and YAML forbids. DEL occurs in the salts of
-        // caching_sha2 hashes.
-        other => one_line(&serde_json::to_string(other).expect("all keys are texts")).into_owned(),
+        other => printable(&serde_json::to_string(other).expect("all keys are texts")),
     }
+}
+
+/// Escapes the characters that JSON leaves unescaped and YAML forbids. One of them, DEL, occurs in the
+/// salts of `caching_sha2` hashes.
+fn printable(json: &str) -> String {
+    one_line(json)
+        .replace('\u{fffe}', "\\ufffe")
+        .replace('\u{ffff}', "\\uffff")
 }
 
 #[cfg(test)]
@@ -293,7 +299,7 @@ mod tests {
 
     #[test]
     fn any_text_survives_writing_and_reading() {
-        bolero::check!().with_type::<String>().for_each(|text| {
+        let survives = |text: &String| {
             let row = [("password".to_owned(), Some(text.clone()))].into();
             let document = Document {
                 tables: [("mysql_users".into(), vec![row])].into(),
@@ -301,7 +307,9 @@ mod tests {
             };
             assert_eq!(parse(&write(&document)).unwrap(), document);
             assert_eq!(parse(&write_json(&document)).unwrap(), document);
-        });
+        };
+        survives(&"\u{7f}\u{9f}\u{feff}\u{fffe}\u{ffff}".to_owned());
+        bolero::check!().with_type::<String>().for_each(survives);
     }
 
     #[test]
